@@ -43,8 +43,9 @@ pub trait Handler {
         node: String,
     ) -> Result<Streaming<Self::Update>, berth_client::Error>;
 
-    /// Returns false if the servers may never have data for this stream, as in a cluster without
-    /// Kubernetes. The agent then does not report the missing data as a problem.
+    /// Returns true if the agent expects the servers to send data on this stream. For example, a
+    /// cluster without Kubernetes might never have Services. If this returns false, missing data is
+    /// not reported as a problem.
     fn is_expected(&self) -> bool {
         true
     }

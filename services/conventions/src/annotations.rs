@@ -6,9 +6,10 @@ pub const OWN: &str = "berth.io/";
 /// If this annotation is `true` on one of Berth's custom resources, the operator does not apply
 /// that resource.
 pub const PAUSED: &str = "berth.io/paused";
-/// The operator creates VSwitch and NodePool objects from the Helm chart's values. It sets this
-/// annotation on such an object while Kubernetes rejects the update from those values. The
-/// annotation holds the reason, which also appears in the object's Ready condition.
+/// Explains why a VSwitch or NodePool object does not match the Helm chart's values. The operator
+/// creates and updates such objects from those values. If Kubernetes rejects an update, the
+/// operator stores the reason in this annotation until an update succeeds. The reason also appears
+/// in the object's Ready condition.
 pub const VALUES_REFUSED: &str = "berth.io/values-refused";
 /// The Multus annotation that lists a pod's secondary networks.
 pub const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";

@@ -20,8 +20,9 @@ pub struct Configuration {
     text: String,
 }
 
-/// Removes Berth's conflist and its copies. If Multus' configuration refers to the conflist by
-/// name, the conflist is instead replaced with a link to the next network's configuration.
+/// Removes Berth's conflist and its copies. There is one exception: Multus' configuration might
+/// name the conflist's path. If so, and another CNI plugin is configured, that path is redirected
+/// to the other plugin's configuration.
 pub fn remove_conflist(path: &Path) -> io::Result<()> {
     // Check the content first, because another network plugin may have written its own file under
     // this name.
@@ -39,9 +40,9 @@ pub fn remove_conflist(path: &Path) -> io::Result<()> {
     remove(&path.with_added_extension("own"))
 }
 
-/// Replaces Berth's conflist with a symlink to the next network's configuration, or with a copy of
-/// that configuration. We cannot just delete Berth's file: Multus chose its path at startup, and
-/// reads it again for every pod.
+/// Replaces Berth's conflist with a symlink to `next`, another CNI plugin's configuration, or with
+/// a copy of `next`. Simply deleting the conflist would break Multus. Multus selects the file once
+/// at startup, but reads it again for every pod.
 fn redirect(path: &Path, next: &Configuration) -> io::Result<()> {
     let temporary = path.with_added_extension("new");
     // Remove the temporary file of an interrupted run. If that fails, the next step reports the
@@ -66,7 +67,7 @@ fn redirect(path: &Path, next: &Configuration) -> io::Result<()> {
 }
 
 /// Returns the CNI configuration that the container runtime would use if Berth's conflist were
-/// gone. Skips configurations that may only be wrappers around Berth.
+/// gone. Skips any configuration that might itself call Berth, such as that of Multus.
 pub fn successor(conflist: &Path) -> Option<Configuration> {
     others(conflist)
         .into_iter()
@@ -74,8 +75,8 @@ pub fn successor(conflist: &Path) -> Option<Configuration> {
 }
 
 impl Configuration {
-    /// Returns true if this configuration may lead to berth-cni. Multus' configuration, or a
-    /// service mesh's copy of Berth's, may be just a wrapper around Berth.
+    /// Returns true if this configuration might call berth-cni, directly or indirectly. Multus can
+    /// delegate to Berth, and a service mesh can make its own copy of Berth's conflist.
     pub fn may_call_berth(&self) -> bool {
         self.text.contains(PLUGIN) || self.text.contains("multus")
     }

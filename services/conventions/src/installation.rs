@@ -16,11 +16,13 @@ pub const KEY: &str = "installation.json";
 /// The names of the Services of Berth's servers, one per server. The servers identify each other by
 /// these Services' cluster IPs.
 pub const SERVER_SERVICES: [&str; 3] = ["berth-0", "berth-1", "berth-2"];
-/// The name of the ServiceAccount, ClusterRole and ClusterRoleBinding with which the operator
-/// removes its finalizers after the manifest was deleted.
+/// The name of a spare ServiceAccount, and of its ClusterRole and ClusterRoleBinding. Deleting
+/// Berth's install manifest deletes the operator's normal account. The operator then uses the spare
+/// account to remove its finalizers.
 pub const SPARE_ACCOUNT: &str = "berth-finalizers";
-/// The agents' environment variables that are recorded, because the clean-up of an uninstall needs
-/// them. Other variables are left out, because they may hold secrets.
+/// The environment variables that are copied from the agents into the installation record. An
+/// uninstall needs them to clean the nodes. Other variables might hold secrets, so they are left
+/// out.
 const VARIABLES: [&str; 5] = [
     "KUBERNETES_SERVICE_HOST",
     "KUBERNETES_SERVICE_PORT",

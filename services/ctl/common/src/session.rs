@@ -69,8 +69,8 @@ impl Session {
         &self.listing
     }
 
-    /// Returns the page size for a list. With `--limit`, and no filter or sorting, the page is just
-    /// large enough for the output.
+    /// Returns how many items to request per page. If the user passed `--limit` and neither filters
+    /// nor sorts, only as many items are requested as the output needs.
     pub fn page_size(&self) -> u32 {
         let needed = self
             .listing

@@ -293,9 +293,11 @@ impl HolderCache {
         candidates
     }
 
-    /// Looks the address up at the log event's additional timestamps, and adds the pods and nodes
-    /// that had it then to `candidates`. If this adds a new candidate, marks all candidates as
-    /// uncertain, and returns true.
+    /// Extends `candidates`, the pods and nodes that might have had the address in `mention`.
+    ///
+    /// A log event can have other timestamps besides its main one. This adds each pod or node that
+    /// had the address at one of those times. If any was added, all candidates are marked as
+    /// uncertain, and the result is true.
     pub fn add_other_candidates<'a>(
         &'a self,
         mention: &Mention,

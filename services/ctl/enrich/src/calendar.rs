@@ -107,9 +107,9 @@ impl Calendar {
         })
     }
 
-    /// Converts an additional timestamp of a log event to a period. `near` is the event's main
-    /// time. Unlike the method `period`, this records no warning, and does not affect how later
-    /// lines are read.
+    /// Converts `stamp` to the time range that it covers. Use this for a log event's additional
+    /// timestamps, and pass the event's main time as `near`. Unlike [`Self::period`], this records
+    /// no warning, and does not affect how later lines are read.
     ///
     /// If the year is missing, or the order of day and month is ambiguous, we choose the date
     /// closest to `near`. A missing time zone is taken from `--time-zone`, or else from

@@ -16,8 +16,9 @@ const YEAR_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 #[derive(Debug, Clone, Copy)]
 pub struct Logged {
     pub period: Period,
-    /// True if this is known to be the event's time, because the format is known or the user named
-    /// the field. The event's other timestamps are then ignored.
+    /// True if `period` is certainly the time at which the event happened. We are certain if we
+    /// recognize the log's format, or if the user named the time field. The event's other
+    /// timestamps are then ignored.
     pub is_known: bool,
 }
 

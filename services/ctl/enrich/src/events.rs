@@ -24,8 +24,8 @@ pub struct Part {
     pub event: Range<usize>,
     pub period: Option<Period>,
     pub start: Option<Start>,
-    /// The event's additional timestamps. Its addresses are looked up at these times too, because
-    /// we cannot tell which timestamp says when they were in use.
+    /// The log event's additional timestamps. We cannot tell which timestamp says when the event's
+    /// IP addresses were in use. So we also look up who had the addresses at these times.
     pub other_periods: Vec<Period>,
     /// The event's main timestamp as it was logged. In contrast, `period` may have been extended to
     /// cover the whole connection or session that the event describes.
@@ -117,11 +117,13 @@ impl Splitter<'_> {
         part
     }
 
-    /// Adds the additional timestamps in `event` to `part.other_periods`, unless `part.period`
-    /// already covers them. Does nothing if we know which timestamp is the event's real time.
+    /// Adds the additional timestamps in `event` to `part.other_periods`. Skips those that
+    /// `part.period` already covers. If we know which timestamp is the event's real time, nothing
+    /// is added.
     ///
-    /// Each timestamp may mark the end of a session, so its period is extended backwards by the
-    /// session's `duration_ms`.
+    /// If the event describes a connection, `duration_ms` is how long that connection lasted. Any
+    /// timestamp could be the connection's end, so each becomes a range that starts `duration_ms`
+    /// earlier.
     fn add_other_times(
         &mut self,
         part: &mut Part,
@@ -132,7 +134,8 @@ impl Splitter<'_> {
         let Some(logged) = part.logged.filter(|logged| !logged.is_known) else {
             return;
         };
-        // Allow one second, because a line's times are often rounded differently.
+        // Add a margin of one second, because the timestamps in one line are often rounded
+        // differently.
         let covered = part.period.unwrap_or(logged.period).widened(1_000);
         let mut periods = other_times::find(event, columns, logged.period, self.calendar);
         for period in &mut periods {
@@ -174,8 +177,9 @@ impl Splitter<'_> {
         }
     }
 
-    /// Adds a log line from Loki. `stored` is the timestamp of Loki's entry. If the line contains
-    /// its own timestamp but has an unknown format, its addresses are looked up at both times.
+    /// Adds a log line from Loki. `stored` is the timestamp that Loki recorded for the line. The
+    /// line can also contain its own timestamp. If we do not recognize the line's format, we look
+    /// up who had its addresses at both times.
     fn add_loki_entry(&mut self, line: &[u8], stored: Period) {
         let own = event_time::from_text(line, self.calendar);
         let logged = own.unwrap_or(Logged::guessed(stored));

@@ -1,5 +1,7 @@
-//! Recognizes log formats in which we know which timestamp says when the event happened, as opposed
-//! to when the record was written or delivered. We use that timestamp even if a log collector has
+//! Finds the time of an event in well-known log formats, such as CloudTrail's.
+//!
+//! A record can also say when it was written or delivered. For these formats, we know which
+//! timestamp is the time of the event itself. We use that timestamp even if a log collector has
 //! wrapped the record in another record.
 
 use super::calendar::Calendar;
@@ -9,7 +11,8 @@ use super::stamp::Period;
 use super::times;
 
 /// One entry for each known log format. The first element is a substring that identifies the
-/// format. The second lists the keys that hold the event's time, reduced to lowercase letters.
+/// format. The second lists the keys that hold the event's time. Keys are written with lowercase
+/// letters only, so `event_first_seen` becomes `eventfirstseen`.
 const EVENT_TIME_KEYS: [(&str, &[&str]); 5] = [
     // Kubernetes audit events.
     ("eceivedTimestamp", &["requestreceivedtimestamp"]),
@@ -21,13 +24,13 @@ const EVENT_TIME_KEYS: [(&str, &[&str]); 5] = [
     // CloudTrail events.
     ("eventSource", &["eventtime"]),
 ];
-/// Time zones differ by at least 15 minutes. So if two timestamps of one event are at most this far
-/// apart, we assume that they were interpreted in the same time zone.
+/// The largest gap between two timestamps of one event for which we assume that both were read in
+/// the right time zone. A wrong zone would shift one of them by at least 15 minutes.
 const SAME_ZONE_MS_MAX: u64 = 14 * 60_000;
 
-/// Returns the time of the event in `record`, or `None` if the record's format is not recognized.
-/// For a security finding, such as GuardDuty's, the period lasts from when it was first seen to
-/// when it was last seen.
+/// Returns the time of the event in `record`, or `None` if the record's format is not recognized. A
+/// security finding, such as GuardDuty's, has a "first seen" and a "last seen" time. For a finding,
+/// the result is the range between those two.
 pub fn event_period(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
     let text = String::from_utf8_lossy(record);
     let mut formats = EVENT_TIME_KEYS

@@ -1,8 +1,8 @@
 //! Finds all the timestamps in a log event, together with the keys that they belong to.
 //!
 //! A line can have several times, for example when the event happened and when it was delivered. If
-//! we do not know the log's format, we cannot tell at which of these times the addresses were in
-//! use. So we look up all of them.
+//! we do not know the log's format, we cannot tell at which of these times the line's IP addresses
+//! were in use. So we look up who had the addresses at each time.
 
 use super::calendar::Calendar;
 use super::fields::Field;
@@ -10,13 +10,14 @@ use super::stamp::{Civil, Period, SESSION_MS_MAX, Stamp, Zone};
 use super::times;
 use berthctl_common::addresses::separator_length;
 
-/// The most periods to look up for one event, besides its main time. Further times are merged into
-/// the last period.
+/// The maximum number of additional timestamps that are kept for one log event. If there are more,
+/// the latest ones are merged into a single time range.
 const PERIODS_MAX: usize = 8;
-/// The maximum distance from the start of a date to the first colon of its time of day.
+/// The maximum number of bytes from the start of a timestamp to the colon after its hour. For
+/// example, `2026-01-05 14:02` has 13.
 const DATE_BYTES_MAX: usize = 28;
-/// A timestamp that begins within this many bytes is at the start of its line. A syslog priority
-/// such as `<134>` may come before it.
+/// A timestamp counts as the start of its line if it begins within this many bytes. This leaves
+/// room for a syslog priority such as `<134>` before the timestamp.
 const LINE_START_BYTES: usize = 8;
 
 /// A timestamp is ignored if its key contains one of these words. Such a timestamp does not say
@@ -64,8 +65,9 @@ pub struct KeyedStamp {
     position: usize,
 }
 
-/// Returns the timestamps in `text` that have a date. It works for any syntax, including JSON
-/// inside a string. Times in a URL's parameters or in a request's content are left out.
+/// Finds the timestamps in `text`, skipping any that lack a date. This works for any syntax,
+/// including JSON inside a string. Times in a URL's parameters or in a request's content are left
+/// out.
 pub fn scan(text: &[u8]) -> Vec<KeyedStamp> {
     let mut found = Vec::new();
     let mut at = 0;
@@ -81,7 +83,8 @@ pub fn scan(text: &[u8]) -> Vec<KeyedStamp> {
             if clock_at < at {
                 clock_at = find_clock(text, at);
             }
-            // Parsing a date is slow, so try it only shortly before a time of day.
+            // Parsing a date is slow, so try it only if a time such as `14:02` follows within a few
+            // bytes.
             let dated = (clock_at - at <= DATE_BYTES_MAX)
                 .then(|| times::leading_dated(rest))
                 .flatten();
@@ -104,8 +107,9 @@ pub fn scan(text: &[u8]) -> Vec<KeyedStamp> {
     found
 }
 
-/// Returns the times in `event` at which its addresses may also have been in use. `logged` is the
-/// event's main timestamp. `columns` holds the event's cells if it is a table row.
+/// Returns the log event's additional timestamps, at which its IP addresses might also have been in
+/// use. `logged` is the event's main timestamp. If the event is a table row, `columns` holds its
+/// cells.
 pub fn find(
     event: &[u8],
     columns: &[Field],
@@ -117,9 +121,9 @@ pub fn find(
     } else {
         columns.iter().flat_map(scan_cell).collect()
     };
-    // Drop the timestamp at the start of the line if it is incomplete, for example without a time
-    // zone. Normally it is already the event's main time. If it is not, a more complete timestamp
-    // was preferred, and we might interpret this one in the wrong zone.
+    // If the line starts with an incomplete timestamp, such as one without a time zone, drop that
+    // timestamp. Normally it is the event's main time, so we have it already. Otherwise we chose a
+    // more complete timestamp as the main time, and could misread the incomplete one's time zone.
     stamps.retain(|found| {
         let is_leading = found.position < LINE_START_BYTES && found.key.is_empty();
         let is_header = columns.is_empty() && is_leading && !found.stamp.is_complete();
@@ -217,8 +221,8 @@ fn find_clock(text: &[u8], from: usize) -> usize {
     position.map_or(usize::MAX, |position| from + position)
 }
 
-/// Returns the length of the JSON object at the start of `text`, by counting braces. An object that
-/// never ends takes the rest of the text.
+/// Returns the length of the JSON object at the start of `text`, by counting braces. If the closing
+/// brace is missing, returns the length of `text`.
 fn object_length(text: &[u8]) -> usize {
     let mut depth = 0_i32;
     let end = text.iter().position(|byte| {

@@ -78,8 +78,8 @@ pub struct Mention {
     /// The time period of the event in which the address appears.
     pub period: Option<Period>,
     pub start: Option<Start>,
-    /// The periods of the event's other timestamps. If an event has several timestamps, the address
-    /// may have been in use at one of these instead of during `period`.
+    /// The log event's additional timestamps, as time ranges. The address might have been in use at
+    /// one of these times, instead of during `period`.
     pub other_periods: Vec<Period>,
     /// The byte range of the address's event within the record's [`content`].
     pub event: Range<usize>,

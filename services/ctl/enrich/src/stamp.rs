@@ -3,8 +3,8 @@
 
 use jiff::civil::{Date, DateTime, Time};
 
-/// The longest plausible session. A start time or duration that implies a longer session is assumed
-/// to mean something else, and is ignored.
+/// The longest plausible duration of a logged network connection. If a log field implies a longer
+/// connection, we assume that we misunderstood the field, and ignore it.
 pub const SESSION_MS_MAX: u64 = 31 * 24 * 3_600_000;
 
 /// An inclusive time range, in milliseconds since 1970. For example, a timestamp with whole seconds

@@ -138,8 +138,9 @@ impl Uninstall {
     }
 }
 
-/// Handles the case that Berth's image is unknown. Returns an error if Berth has run in this
-/// cluster, because cleaning the nodes requires the image.
+/// Decides the outcome when we do not know Berth's container image, which is needed to clean the
+/// nodes. If the cluster shows that Berth was installed, this returns an error. Otherwise there is
+/// nothing to clean.
 ///
 /// The image is not guessed from the Nodes' `status.images`, because any user can add an image to
 /// that list by running a pod.

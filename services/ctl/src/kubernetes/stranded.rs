@@ -16,8 +16,9 @@ use berthctl_common::kubernetes::kubectl::Kubectl;
 
 const OPERATORS: &str =
     "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
-/// The age at which the operators' Lease counts as abandoned. It is renewed every two seconds, but
-/// this machine's clock may differ from the operator's.
+/// The operators' Lease counts as abandoned if it was not renewed for this long. It is normally
+/// renewed every two seconds. The limit is much longer, because this machine's clock might differ
+/// from the operator's.
 const ABANDONED_AFTER: SignedDuration = SignedDuration::from_mins(1);
 
 /// Explains why `kubectl berth status` or `check` found no leader, based on what Kubernetes shows.
@@ -35,8 +36,8 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
     }
     let kubectl = Kubectl::new(None);
     let is_ready = |pod: &Value| condition(pod, "Ready") == "True";
-    // If no server pods are found, take the namespace from the StatefulSet, which may be scaled to
-    // zero.
+    // Find Berth's namespace from the server pods. If there are none, for example because their
+    // StatefulSet is scaled to zero, use the StatefulSet instead.
     let objects = servers(&kubectl)
         .or_else(|_| kubectl.find("statefulsets", "berth", None))
         .ok()?;
@@ -52,7 +53,8 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
              apiServer.port to the address that the kubelets use"
         ));
     }
-    // A server is Ready only while it has a leader, so there is nothing to explain then.
+    // A server pod is Ready only while the servers have a leader. So if any pod is Ready, there is
+    // nothing to explain.
     if objects.iter().any(is_ready) {
         return None;
     }

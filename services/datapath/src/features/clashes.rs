@@ -38,9 +38,9 @@ pub struct Subnets {
 /// Compares the node's routes and name servers with Berth's subnets.
 #[derive(Debug, Default)]
 pub struct Clashes {
-    /// The name server addresses that were seen as the static address of a pod. They are remembered
-    /// because such an address looks unused while its pod is being replaced, and would then be
-    /// reported as a clash.
+    /// The addresses of name servers that run in pods with a static address. While such a pod is
+    /// being replaced, its address looks unused. We remember the address so that it is not reported
+    /// as a clash during that time.
     static_servers: BTreeSet<IpAddr>,
 }
 
@@ -57,8 +57,8 @@ pub enum Use {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Harmless,
-    /// The route's prefix is larger than the subnet and contains it. We cannot tell whether any
-    /// host behind the route has an address in the subnet.
+    /// The route covers a larger network that contains the subnet, such as 10.0.0.0/8 for
+    /// 10.1.0.0/16. We cannot tell whether any host behind the route has an address in the subnet.
     Wider,
     Clash,
 }
@@ -205,12 +205,12 @@ impl Clashes {
         Ok(clash.into_iter().chain(note).collect())
     }
 
-    /// Returns the name servers that Berth's subnets make unreachable, each with the subnet that
-    /// contains it.
+    /// Returns the name servers that are unreachable because their address is in one of Berth's
+    /// subnets. Each is returned with that subnet.
     ///
-    /// A name server at a pod's static address is skipped, because that pod is assumed to be the
-    /// name server. One at a pod's dynamic address is reported, because Berth may have given the
-    /// real name server's address to an unrelated pod.
+    /// If a pod has the address as its static address, we assume that this pod is the name server,
+    /// and skip it. If a pod got the address dynamically, we report the name server. Berth has then
+    /// possibly given the real name server's address to an unrelated pod.
     fn hidden_servers(
         &mut self,
         mut servers: BTreeSet<IpAddr>,
@@ -245,12 +245,13 @@ impl Examples {
     }
 }
 
-/// Returns the interfaces that lead to pods or Services. An overlap with another CNI plugin is not
-/// reported here, because the install's checks and the servers already report it.
+/// Returns the interfaces that lead to pods or Services. Routes through these interfaces are not
+/// reported as clashes. The result includes the interfaces of other CNI plugins, because the
+/// installation checks and Berth's servers already report overlaps with those plugins.
 fn pod_links(links: &[Link], addresses: &[(u32, IpNet)], subnets: &Subnets) -> BTreeSet<u32> {
-    // If a bridge's network equals one of Berth's subnets, the bridge was left by the CNI plugin
-    // `bridge` that Berth replaced, and leads to that plugin's pods. The bridges of Docker, Podman
-    // and libvirt are an exception.
+    // Detect a bridge that was left by the CNI plugin `bridge`, which Berth has replaced. Such a
+    // bridge leads to that plugin's pods. We recognize it because its network equals one of Berth's
+    // subnets. Bridges of Docker, Podman and libvirt never count, even if their network matches.
     let is_inherited = |link: &Link| {
         let has_subnet = |(index, address): &(u32, IpNet)| {
             *index == link.index && subnets.compared.contains_key(&address.trunc())

@@ -14,8 +14,8 @@ use crate::features::health::limits;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 use crate::watch::CURRENT_FOR_MS;
 
-/// How often to check which Service traffic the eBPF programs must not translate, and must leave to
-/// kube-proxy.
+/// The eBPF programs must leave some Service traffic to kube-proxy. This is how often the agent
+/// checks which traffic that is.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check for TCP connections to deleted backends, which are then reset.
 const RESET_EVERY: Duration = Duration::from_millis(200);

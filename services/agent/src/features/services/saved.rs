@@ -1,7 +1,7 @@
-//! Saves the node's Services on disk while the agent replaces kube-proxy. After a reboot, the node
-//! can then translate them before it reaches the servers.
+//! Saves the node's Services on disk while the agent replaces kube-proxy. After a reboot, the agent
+//! loads this file, so that Services work even before it has connected to Berth's servers.
 //!
-//! The file is a journal with a snapshot, followed by the updates since then.
+//! The file is a journal. It starts with a snapshot, followed by the later updates.
 
 use std::fs;
 use std::io;
@@ -32,8 +32,8 @@ pub struct Saved {
     has_warned: bool,
 }
 
-/// Appends the parts of `update` that must be saved to `record`. Protobuf decodes concatenated
-/// messages as one message, so a record can hold a whole batch.
+/// Encodes `update` without its transient fields, and appends it to `record`. One record can hold a
+/// whole batch of updates, because Protobuf decodes concatenated messages as one message.
 pub fn add_to_record(record: &mut Vec<u8>, update: &ServiceUpdate) {
     let lasting = ServiceUpdate {
         synced: false,
@@ -62,8 +62,8 @@ impl Saved {
         (!records.is_empty()).then(|| records.into_iter().map_while(decode))
     }
 
-    /// Appends a batch of updates, unless a snapshot is due anyway. This does not wait for the
-    /// disk.
+    /// Appends a batch of updates to the file, without waiting for the disk. Does nothing if a
+    /// snapshot is due, because the snapshot will include these updates.
     pub fn append(&mut self, record: &[u8]) {
         let Some(journal) = self.journal.as_mut().filter(|_| !record.is_empty()) else {
             return;

@@ -16,14 +16,15 @@ use crate::watch::{self, Batch, CURRENT_FOR_MS, Handler, Resource};
 /// seconds.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The longest time to delay opening the stream of Services while the agent adopts the nftables
-/// table that its previous run left in the kernel.
+/// After a restart, the agent first takes over its existing nftables table, and then opens the
+/// stream of Services. If the takeover lasts longer than this, the stream is opened anyway.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct ServiceHandler(&'static Parts);
 
-/// Receives Services from the servers while the eBPF programs or Berth's nftables table need them.
-/// A node that uses kube-proxy and has no eBPF programs needs neither, so it opens no stream.
+/// Streams Services from Berth's servers for as long as the node needs them. It needs them if it
+/// runs Berth's eBPF programs, or if Berth replaces kube-proxy with its own nftables table.
+/// Otherwise no stream is opened.
 pub async fn follow(parts: &'static Parts, client: Client) {
     let services = parts.services;
     if services.proxies().has_table {

@@ -1,5 +1,5 @@
-//! The reconcilers that replace kube-proxy. One decides whether the node needs the Service table,
-//! and the other writes that table.
+//! The two reconcilers that replace kube-proxy. One decides whether the node needs Berth's nftables
+//! table for Services, and the other writes that table.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -15,12 +15,12 @@ use crate::clock::boot_time_ms;
 use crate::features::Parts;
 use crate::runner::{Cause, Reconciler, Round, USUAL_INTERVAL};
 
-/// How often to check for kube-proxy while the node uses the eBPF programs or Berth's nftables
-/// table for Services. That table is verified at the same interval.
+/// How often to check for kube-proxy, and to verify Berth's nftables table for Services. A node
+/// that uses neither this table nor the eBPF programs checks less often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node that has no nftables table for Services yet waits for the servers, before it
-/// uses the Services saved on disk. The saved Services may be outdated, so a short wait for current
-/// ones is worthwhile.
+/// How long the agent waits for Berth's servers to send the current Services. After that, it uses
+/// the Services saved on disk, which may be outdated. If the kernel already has Berth's nftables
+/// table for Services, the agent does not wait.
 const WAIT_FOR_SERVERS: Duration = Duration::from_secs(3);
 
 /// Creates the reconciler that looks for kube-proxy, and decides whether to replace it.
@@ -29,9 +29,9 @@ pub fn choose(parts: &'static Parts) -> Reconciler {
     let mut observed = Observed::default();
     Reconciler::new("look for kube-proxy", move |round| {
         let state = match observe(parts) {
-            // Ignore the error if the agent expects no Services, as outside Kubernetes. It may then
-            // lack nftables, or the permission to read it. Assuming that kube-proxy is present
-            // keeps the agent from replacing it.
+            // An agent that expects no Services, for example outside Kubernetes, might have no
+            // access to nftables. So ignore the error and assume that kube-proxy is present. The
+            // agent then does not try to replace kube-proxy.
             Err(_) if !services.expects_updates() => KubeProxy::Present,
             observed => observed?,
         };
@@ -104,7 +104,8 @@ pub fn write(parts: &'static Parts) -> Reconciler {
 
 struct Writer {
     parts: &'static Parts,
-    /// `None` until the table is wanted and the node has a list of Services.
+    /// Berth's nftables table for Services. It is `None` until the node needs the table and has
+    /// loaded the Services.
     table: Option<NatTable>,
     /// True if the kernel is known not to have the table.
     is_removed: bool,
@@ -152,8 +153,9 @@ impl Writer {
         deleted
     }
 
-    /// Returns a problem if some pod cannot reach Services, because its traffic bypasses the node's
-    /// nftables table and the eBPF programs do not handle it either.
+    /// Checks for a pod that cannot reach Services, and returns a problem if there is one. Such a
+    /// pod's traffic bypasses the node's nftables table, and the eBPF programs do not handle it
+    /// either.
     fn find_unserved_pod(&self) -> Option<Problem> {
         let services = self.parts.services;
         let bypassing: Vec<String> = self.parts.links.read(|node| {
@@ -197,8 +199,8 @@ impl Writer {
         if services.proxies().has_table {
             info!("Berth no longer replaces kube-proxy on this node");
         }
-        // Tell the eBPF programs before removing the nftables table. If the node has no kube-proxy,
-        // the programs then take over the table's traffic without a gap.
+        // First tell the eBPF programs that the nftables table is going away, and then remove it.
+        // If the node has no kube-proxy, the programs can then take over the traffic without a gap.
         services.change_proxies(|proxies| proxies.has_table = false)?;
         services.health.send_replace(None);
         self.table = None;

@@ -125,7 +125,8 @@ impl Link {
     }
 }
 
-/// Builds a classic BPF filter that passes only frames that claim or probe one of the addresses.
+/// Builds a classic BPF filter for detecting address conflicts. A frame passes only if its sender
+/// claims one of `addresses`, or is probing whether that address is free.
 fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
     let program = if addresses.iter().all(IpAddr::is_ipv4) {
         vec![
@@ -147,9 +148,10 @@ fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
     pass_addresses(program, addresses)
 }
 
-/// Appends the final address check to `program`, which must have loaded the last four bytes of an
-/// address from the frame. The frame passes if one of `addresses` ends in those bytes. With more
-/// than `FILTERED_MAX` addresses, the check is left out and the frame always passes.
+/// Completes the BPF filter `program` with an address check. The existing instructions must load
+/// the last four bytes of an address from the frame. The frame passes if one of `addresses` ends in
+/// those bytes. With more than `FILTERED_MAX` addresses, the check is left out and passes any
+/// address.
 pub(super) fn pass_addresses(
     mut program: Vec<SockFilter>,
     addresses: &[IpAddr],

@@ -150,7 +150,8 @@ fn source(interface: &str, target: IpAddr) -> io::Result<Option<IpAddr>> {
     Ok(best.map(|(own, _)| own))
 }
 
-/// Builds a classic BPF filter that passes the requests for the addresses, and their answers.
+/// Builds a classic BPF filter that passes ARP or neighbour discovery frames about `addresses`,
+/// both requests and answers.
 fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
     let program = if addresses.iter().all(IpAddr::is_ipv4) {
         // Load the address to compare. For an ARP reply (operation 2), that is the sender field.

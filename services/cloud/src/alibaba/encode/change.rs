@@ -41,9 +41,9 @@ pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refu
     parameters.list("Ipv6Address", &create.ipv6);
     parameters.set("DeleteOnRelease", create.delete_on_release);
     // Turn off the cloud's source/destination check, as Terway (Alibaba Cloud's own CNI plugin)
-    // does. We set it explicitly because the default depends on the account. Berth's own traffic
-    // would pass the check. But only some regions offer the check, and it would cut off pods that
-    // act as routers. The agent checks the pods' source addresses instead.
+    // does. The check would not affect Berth's own traffic, but it would cut off pods that act as
+    // routers. Also, only some regions offer it. Berth's agent checks the pods' source addresses
+    // instead. We set the value explicitly because the default depends on the account.
     parameters.set("SourceDestCheck", false);
     let description = Some(&create.description).filter(|text| !text.is_empty());
     parameters.set_if_some("Description", description);

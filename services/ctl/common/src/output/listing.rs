@@ -137,9 +137,12 @@ impl Listing {
         &self.filters
     }
 
-    /// Returns NAME if the user passed `--filter namespace=NAME`, so that the server can look the
-    /// namespace up in its index. Returns `None` unless NAME is a plain name. For example, the
-    /// filter does not compare `10` or `yes` as text, so the index could give a different result.
+    /// Returns NAME if the user passed `--filter namespace=NAME`. The server can then use its
+    /// namespace index instead of listing everything.
+    ///
+    /// Returns `None` unless NAME is a plain name. For example, `10` and `yes` are not plain,
+    /// because the filter reads them as a number and a boolean. The filter and the index could then
+    /// match different items.
     pub fn namespace(&self) -> Option<String> {
         let is_name = |text: &str| {
             text.len() <= NAMESPACE_BYTES_MAX

@@ -112,8 +112,8 @@ impl Create {
         }
     }
 
-    /// Builds the request for an egress claim, still without its spec. Fails if the command line
-    /// has an option that such a claim cannot have.
+    /// Builds the request that creates an egress claim. The request's `spec` is left empty, and is
+    /// filled in later. Fails if the user passed an option that egress claims do not support.
     fn to_egress_request(&self, name: String) -> Result<v1::SetEgressClaimRequest, Error> {
         if !["never", "keep"].contains(&self.policy.trim().to_lowercase().as_str()) {
             return Err(Error::with_remedy(

@@ -94,7 +94,8 @@ impl Settings {
         mut request: v1::SetEgressClaimRequest,
     ) -> Result<v1::Claim, Error> {
         let spec = self.apply_to(None)?;
-        // SetEgressClaim would replace the spec of an existing claim.
+        // Check that the claim does not exist yet. Otherwise the SetEgressClaim call would silently
+        // replace its spec.
         match get(session, &request.name).await {
             Err(error) if error.code() == v1::RefusalCode::NotFound => {}
             Err(error) => return Err(error.into()),
@@ -211,8 +212,8 @@ async fn is_repeated(
     Ok(events.iter().any(|event| event.request_id == id))
 }
 
-/// Fails if the claim is being deleted, which lasts until the nodes have stopped using it. Setting
-/// a new spec during that time would undo the deletion.
+/// Fails if the claim is being deleted. A deletion stays pending until all nodes have stopped using
+/// the claim. Setting a new spec during that time would undo the deletion.
 fn check_not_ending(claim: &v1::Claim) -> Result<(), Error> {
     if claim.egress.as_ref().is_some_and(|status| status.is_ending) {
         let name = &claim.name;

@@ -63,7 +63,8 @@ impl Pages<'_> {
         }
     }
 
-    /// Updates the progress line with the revision at which the next page starts, out of `newest`.
+    /// Shows how much of the history has been read, such as "at revision 500 of 2000". The first
+    /// number is where the next page starts, and the second is `newest`.
     pub fn show_progress(&self, progress: &mut Progress, newest: u64) {
         let token = &self.request.page_token;
         if let Ok(revision) = token.parse::<u64>() {

@@ -42,9 +42,9 @@ impl Show {
         // Add the agent's warnings if possible. Only the leader has them, and the node is still
         // shown if they cannot be fetched.
         if !self.freshness.stale {
-            // Fetch only this node's agent session. Sessions are sorted by node ID, and a page
-            // starts after the ID in its token. If this node has no session, the page may hold a
-            // later node's, which is filtered out below.
+            // Fetch only the session of this node's agent. The server sorts sessions by node ID,
+            // and returns those after the ID in `page_token`. If this node has no session, we might
+            // get another node's session, which is filtered out below.
             let request = v1::ListSessionsRequest {
                 page_size: 1,
                 page_token: node.id.saturating_sub(1).to_string(),

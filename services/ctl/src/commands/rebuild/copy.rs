@@ -31,10 +31,12 @@ fn current(servers: &Servers) -> Result<Option<Value>, Error> {
     Ok(map["binaryData"].get(CURRENT).cloned())
 }
 
-/// Returns the IDs of the Berth installation and of its newest cluster of servers.
+/// Returns the IDs that identify this Berth installation and its current cluster of servers. A
+/// rebuild replaces the cluster, so an installation can have had several.
 ///
-/// The operator stores them in two places in Kubernetes: in its backup copy of the claims and
-/// settings, and in the ConfigMap that lists the servers. Returns `None` if neither has them.
+/// The operator stores the IDs in two places in Kubernetes. One is its backup of the claims and
+/// settings, and the other is the ConfigMap that lists the servers. Returns `None` if neither place
+/// has the IDs.
 pub fn lineage(servers: &Servers) -> Result<Option<Lineage>, Error> {
     let bytes = current(servers)?.and_then(|text| BASE64_STANDARD.decode(text.as_str()?).ok());
     let position = bytes.and_then(|bytes| LedgerCopy::decode(&bytes[..]).ok()?.position);

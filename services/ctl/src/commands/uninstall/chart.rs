@@ -1,5 +1,6 @@
-//! Lists the objects of Berth's Helm chart, and adapts the chart's node clean-up DaemonSet to the
-//! installation that is being removed.
+//! Lists the objects of Berth's Helm chart. One of them is a DaemonSet that removes Berth from the
+//! nodes (the clean-up). This module adapts that DaemonSet to the installation that is being
+//! removed.
 //!
 //! `cargo xtask regenerate` renders `chart.json` from the Helm chart. So this command and the hooks
 //! of `helm uninstall` share one definition of the clean-up.
@@ -53,7 +54,8 @@ impl Chart {
     }
 }
 
-/// Adds the labels and annotations of `source` that `metadata` lacks.
+/// Copies labels and annotations from `source` to `metadata`, without overwriting existing ones.
+/// Then sets the component label to `cleanup`.
 fn inherit(metadata: &mut Value, source: &Value) {
     for part in ["labels", "annotations"] {
         for (key, value) in entries(&source[part]) {
@@ -71,8 +73,9 @@ fn adapt_pod(template: &mut Value, record: &Value) {
     for (key, value) in entries(&record["pod"]) {
         pod[key] = value.clone();
     }
-    // Run as root explicitly. The image's default user is not root, and the security context copied
-    // from the agents' pod sets no user, because the agents set it per container.
+    // Run as root explicitly, because the image's default user is not root. The pod security
+    // context that we copied from the agents sets no user. The agents set their user on each
+    // container instead.
     pod["securityContext"]["runAsUser"] = 0.into();
     let variables = variables(&record["variables"]);
     for list in ["initContainers", "containers"] {

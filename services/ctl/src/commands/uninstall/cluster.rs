@@ -28,8 +28,9 @@ pub struct Cluster {
 impl Cluster {
     /// Finds the namespace in which Berth is installed.
     ///
-    /// This reads only objects that an ordinary user cannot write. Otherwise a user could point it
-    /// to their own namespace, and the clean-up would run their image on every node.
+    /// This reads only objects that an ordinary user cannot write. Otherwise an attacker could make
+    /// us choose a namespace that the attacker controls. The clean-up would then run the attacker's
+    /// image on every node.
     pub fn find(kubectl: Kubectl, given: Option<String>, timeout: Duration) -> Result<Self, Error> {
         let mut cluster = Self {
             kubectl,
@@ -60,9 +61,11 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns a description of the installation, with its image and pod settings. The source is
-    /// the agents' DaemonSet if it still exists, and otherwise the saved description. If both are
-    /// missing, it is the clean-up DaemonSet that a failed `helm uninstall` has left behind.
+    /// Returns a description of the installation, with its image and pod settings. It is taken from
+    /// the first of these sources that exists:
+    /// 1. the agents' DaemonSet,
+    /// 2. the description that was saved in a ConfigMap,
+    /// 3. the clean-up DaemonSet that a failed `helm uninstall` has left behind.
     pub fn record(&self, image: Option<&str>) -> Result<Value, Error> {
         let mut template = self.get("daemonset", "berth-agent")?;
         let mut record = self.stored.clone();
@@ -124,7 +127,8 @@ impl Cluster {
         Ok(all)
     }
 
-    /// Lists objects. `words` are the kinds, and further options of `kubectl get`.
+    /// Lists objects with `kubectl get`. `words` holds its arguments: first the resource kinds,
+    /// then any options.
     pub fn list(&self, namespace: &str, words: &[&str]) -> Result<Vec<Value>, Error> {
         let words = [&["get", "--namespace", namespace], words].concat();
         Ok(items(&self.kubectl.json(&words)?["items"])
@@ -158,7 +162,8 @@ impl Cluster {
             .run(&[words, &["--namespace", namespace]].concat())
     }
 
-    /// Repeats `check` until its inner result is `Ok`. The inner `Err` says what is still missing.
+    /// Calls `check` repeatedly until it returns `Ok(Ok(value))`. `Ok(Err(text))` means "not yet",
+    /// and `text` is shown if the wait times out. `Err` ends the wait at once.
     pub fn wait<T>(
         &self,
         mut check: impl FnMut() -> Result<Result<T, String>, Error>,

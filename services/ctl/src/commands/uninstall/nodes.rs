@@ -1,9 +1,9 @@
-//! Starts the DaemonSet that removes Berth from the nodes. Then waits until each node is clean, is
-//! down, or still has pods that use Berth's network.
+//! Starts the DaemonSet that removes Berth from the nodes, and waits for the nodes to be clean. It
+//! does not wait for a node that is down, or whose pods still use Berth's network.
 //!
-//! A clean-up pod becomes ready when no pod on its node uses Berth. When it is stopped, it removes
-//! the node's overlay tunnel, which pods on other nodes may still need. So the DaemonSet must stay
-//! until all its pods are ready.
+//! A clean-up pod becomes ready when no pod on its node uses Berth. When the clean-up pod
+//! terminates, it removes the node's overlay tunnel. Pods on other nodes might still need that
+//! tunnel, so the DaemonSet must stay until all clean-up pods are ready.
 
 use berth_conventions::output::note;
 use serde_json::{Value, json};
@@ -108,8 +108,9 @@ fn delete(cluster: &Cluster, namespace: &str) -> Result<(), Error> {
     cluster.delete(namespace, &kinds.map(|kind| format!("{kind}/{CLEAN_UP}")))
 }
 
-/// Returns a namespace that admits the clean-up's pods. Berth's own comes first, because the agents
-/// were admitted there and its pull secrets are there.
+/// Chooses the namespace for the clean-up pods. Berth's own namespace is preferred, because it has
+/// already admitted the agents' pods and holds the image pull secrets. The alternative is
+/// `kube-system`.
 pub fn choose_namespace(cluster: &Cluster, chart: &Chart, record: &Value) -> Result<String, Error> {
     let own = &cluster.namespace;
     let found = cluster.get("namespace", own)?;
@@ -133,8 +134,9 @@ pub fn choose_namespace(cluster: &Cluster, chart: &Chart, record: &Value) -> Res
         metadata["name"] = own.as_str().into();
         cluster.apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}))?;
     }
-    // Use Berth's namespace even if the dry run was refused. An admission policy may refuse a pod
-    // that a user creates, but admit the same pod from the DaemonSet controller.
+    // Use Berth's namespace even if the dry run was refused. The dry run creates the pod as the
+    // current user. An admission policy might refuse that, but still let the DaemonSet controller
+    // create the same pod.
     Ok(own.clone())
 }
 
@@ -209,8 +211,8 @@ fn progress(cluster: &Cluster, namespace: &str) -> Result<Result<Outcome, String
     let has_all_pods = desired_count(&set).is_some_and(|count| pods.len() >= count);
     pods.retain(|pod| condition(pod, "Ready") != "True");
     if has_all_pods && pods.is_empty() {
-        // All pods are ready, so delete the DaemonSet. It does not delete itself if it was created
-        // as an Argo CD hook.
+        // All pods are ready, so delete the DaemonSet. Normally the DaemonSet deletes itself, but
+        // one that was created as an Argo CD hook does not.
         cluster.delete(namespace, &[format!("daemonset/{CLEAN_UP}")])?;
         return Ok(Err("the clean-up is finishing".to_owned()));
     }

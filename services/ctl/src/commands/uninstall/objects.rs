@@ -18,8 +18,8 @@ use berthctl_common::kubernetes::json::{items, name, text};
 const FINALIZER: &str = "berth.io/ledger";
 const RELEASE_NAME: &str = "meta.helm.sh/release-name";
 const POLICIES: &str = "validatingadmissionpolicies,validatingadmissionpolicybindings";
-/// The API group of the Prometheus Operator. A cluster may lack its CRDs, while all other kinds in
-/// the chart are always available.
+/// The API group of the Prometheus Operator. Its kinds exist only in clusters that have its CRDs,
+/// so we check for them first. The chart's other kinds need no such check.
 const MONITORING: &str = ".monitoring.coreos.com/";
 
 /// Runs the uninstall steps that change only Kubernetes objects, not the nodes. Returns notes for
@@ -69,7 +69,8 @@ pub fn has_enis(cluster: &Cluster) -> Result<bool, Error> {
     Ok(map["metadata"]["annotations"]["berth.io/has-enis"] == "true")
 }
 
-/// Turns the chart's patterns into names that kubectl accepts in this cluster.
+/// Expands the object names from [`Chart`], which can contain the placeholders `*` and `$`, into
+/// real names for kubectl. Skips Prometheus Operator objects whose CRD is not installed.
 pub fn resolve(cluster: &Cluster, patterns: &[String]) -> Result<Vec<String>, Error> {
     let policies = names(cluster, POLICIES)?;
     let definitions = names(cluster, "customresourcedefinitions")?;
@@ -101,8 +102,9 @@ pub fn names(cluster: &Cluster, kinds: &str) -> Result<Vec<String>, Error> {
     Ok(output.lines().map(str::to_owned).collect())
 }
 
-/// Deletes Helm's records of Berth's own chart, so that the release's name is free again. The
-/// release of a parent chart stays. Returns the names of the deleted releases.
+/// Deletes the Secrets or ConfigMaps in which Helm stores Berth's release, so that the release name
+/// can be reused. If Berth was installed as a subchart, the parent chart's release is kept. Returns
+/// the names of the deleted releases.
 fn delete_releases(cluster: &Cluster) -> Result<Vec<String>, Error> {
     let words = ["secrets,configmaps", "--selector=owner=helm"];
     let mut records = cluster.list(&cluster.namespace, &words)?;
@@ -226,9 +228,9 @@ fn disown_kept_objects(cluster: &Cluster, chart: &Chart) -> Result<(), Error> {
         } else {
             ownership.clone()
         };
-        // Replace the field managers with one placeholder. If the list were empty, the next
-        // server-side apply would first assign all existing fields to a default manager, and could
-        // conflict with it.
+        // Replace the field managers with one placeholder, instead of clearing the list. With an
+        // empty list, the next server-side apply would assign all existing fields to a default
+        // manager. The apply could then fail with a conflict against that manager.
         metadata["managedFields"] = json!([{
             "manager": "berthctl",
             "operation": "Update",

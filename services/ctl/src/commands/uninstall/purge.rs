@@ -23,8 +23,8 @@ const DEFAULT_FOLDERS: [&str; 3] = [
 ];
 /// The ConfigMaps that the operator and berthctl create, without the prefix `berth-`.
 const CONFIG_MAPS: &str = "ca cluster copy decision disks hosts members node rebuild version";
-/// The `KIND/NAME` prefixes of the objects other than ConfigMaps that the operator and berthctl
-/// create.
+/// Name prefixes, in the form `KIND/NAME`, of objects that the operator and berthctl create. Their
+/// ConfigMaps are listed separately, in [`CONFIG_MAPS`].
 const PREFIXES: [&str; 7] = [
     "secret/berth-authority",
     "secret/berth-member-",
@@ -108,7 +108,8 @@ pub fn run(
             "The namespace {namespace} stays, because it may hold more than Berth."
         ));
     }
-    // Wait, so that an install right afterwards meets no object that is being deleted.
+    // Wait until the objects are really gone. Otherwise an immediate reinstall could find objects
+    // that are still being deleted.
     cluster.wait(|| {
         let mut words = vec!["get", "--ignore-not-found", "--output=name"];
         words.extend(doomed.iter().map(String::as_str));
@@ -131,7 +132,7 @@ pub fn run(
     Ok(notes)
 }
 
-/// Lists the PersistentVolumes that stand for the servers' folders on the nodes.
+/// Lists the PersistentVolumes of Berth's servers. Each volume is backed by a folder on a node.
 pub fn volumes(cluster: &Cluster) -> Result<Vec<String>, Error> {
     let all = cluster.list(&cluster.namespace, &["persistentvolumes"])?;
     let own = all
@@ -151,7 +152,7 @@ fn has_only_berth(cluster: &Cluster, doomed: &[String]) -> Result<bool, Error> {
     Ok(cluster.namespace.contains("berth") && objects::names(cluster, kinds)?.iter().all(is_known))
 }
 
-/// Deletes the folders on every node, with a DaemonSet that is derived from the clean-up's.
+/// Deletes `folders` on every node. This runs a modified copy of the clean-up DaemonSet.
 fn delete_folders(
     cluster: &Cluster,
     chart: &Chart,

@@ -1,5 +1,7 @@
-//! Finds the node's own addresses and its directly connected networks. An egress claim gives
-//! selected pods a fixed source address, but does not apply to connections to these destinations.
+//! Finds the node's own addresses and its directly connected networks.
+//!
+//! An egress claim gives selected pods a fixed source address. Connections to the addresses and
+//! networks found here are exempt, and do not get that source address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,8 +14,9 @@ use crate::kernel::{IPVS_LINK, Kernel, Link};
 use crate::pods::egress_nat::is_link_local;
 use crate::{Error, Host, Settings, Uplink};
 
-/// To find the route that the kernel uses for a network, we look up at most this many addresses at
-/// each end of the network. One is not enough, because it may have a more specific route.
+/// To learn which route the kernel uses for a network, we query the route to some of the network's
+/// addresses. We try up to this many from each end of the network. A single address is not enough,
+/// because it might have a more specific route of its own.
 const SAMPLES: usize = 8;
 
 /// The node's links that have an address, except Berth's own and kube-proxy's.
@@ -48,8 +51,8 @@ impl NodeLinks {
                 own.push((link, networks));
             }
         }
-        // Read the routes only if the node has several links. They are needed only for links other
-        // than the main interface, and most nodes have none.
+        // Routes are needed only for secondary links. Most nodes have just the main interface, so
+        // they can skip reading the routes.
         let kernel = &mut Kernel::open()?;
         let routes = if own.len() > 1 {
             read_routes(kernel, &own)?
@@ -70,8 +73,8 @@ impl NodeLinks {
         })
     }
 
-    /// Returns the node's addresses, starting with the links that have the fewest addresses. If the
-    /// caller truncates the list, it loses addresses of the links that have the most.
+    /// Returns the node's addresses, grouped by link. Links with fewer addresses come first. So if
+    /// the caller truncates the list, the links with the most addresses are cut first.
     pub fn addresses(&self) -> Vec<IpAddr> {
         let mut links = Vec::from_iter(&self.links);
         links.sort_by_key(|link| link.addresses.len());
@@ -96,9 +99,9 @@ impl NodeLinks {
     }
 }
 
-/// Returns the main table's routes to networks that are directly connected to one of `links`, and
-/// all more specific routes inside those networks. Other routes are discarded while reading,
-/// because a node may have a million routes.
+/// Reads the routes that matter for `links` from the main routing table. These are the routes to
+/// the links' directly connected networks, and any more specific routes inside those networks. A
+/// node can have a million routes, so all others are discarded while reading.
 fn read_routes(kernel: &mut Kernel, links: &[(&Link, Vec<IpNet>)]) -> Result<Vec<Paths>, Error> {
     // Ignore the routes to the node's own addresses. The kernel adds such a route for an IPv6 /128
     // address, and it would look like a directly connected network.
@@ -127,9 +130,9 @@ fn is_direct(route: &Paths, link: &Link, networks: &[IpNet]) -> bool {
         && (!link.lacks_arp || networks.iter().any(|own| own.trunc() == route.to))
 }
 
-/// Returns true if the kernel does not use the direct route to the network `to` when it sends to
-/// `part`, a range inside that network. This happens if another route has a lower metric, or if the
-/// kernel ignores the routes of a link without a carrier.
+/// Returns true if traffic to `part` bypasses the direct route to the network `to`. `part` is an
+/// address range inside that network. The kernel bypasses the route if another route has a lower
+/// metric. It can also ignore the route because the link has no carrier.
 fn is_bypassed(kernel: &mut Kernel, links: &[(&Link, Vec<IpNet>)], to: IpNet, part: IpNet) -> bool {
     let hosts = part.hosts();
     let samples = hosts.take(SAMPLES).chain(hosts.rev().take(SAMPLES));

@@ -1,5 +1,6 @@
-//! Counts the new connections whose source this node translates to an egress claim's address. It
-//! reads nftables rule counters, which is much cheaper than reading the conntrack table.
+//! Counts the new connections that this node translates (SNAT) to an egress claim's address. The
+//! counts come from nftables rule counters, which are much cheaper to read than the conntrack
+//! table.
 
 use std::collections::BTreeMap;
 

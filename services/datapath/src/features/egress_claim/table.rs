@@ -92,8 +92,9 @@ pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>, nodes: &BTreeSet
             table.chains.push(arrival);
             dispatch.push(to_address(&[goto(&name)]));
             add_dispatch(&mut table, claim, &name, is_ipv6);
-            // Drop a packet for an egress address if it has no mark. Such a packet either belongs
-            // to no connection, or has a port that no node owns.
+            // Drop an unmarked packet to an egress address. Replies for other nodes have been
+            // marked by now. So this packet either belongs to no connection, or has a port that no
+            // node owns.
             drop_unmarked.push(to_address(&[
                 !Field::Mark.has_any(MASK),
                 Step::Count,
@@ -124,10 +125,11 @@ pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>, nodes: &BTreeSet
     // Set the mark just before routing and clear it right afterwards, so that other programs'
     // chains never see it.
     //
-    // While the kernel replaces this table, a packet passes both the old and the new chains. If one
-    // version cleared the mark before the other checked it, the packet would be dropped. So
-    // `drop_unmarked` must run before `unmark`, even across releases. Release 0.8.0 does both at
-    // priority -1000, so we use -1001 and -999.
+    // While the kernel replaces this table, a packet passes the chains of both the old and the new
+    // table. If one table's `unmark` ran before the other table's `drop_unmarked`, the packet would
+    // be dropped. So `drop_unmarked` must always run first, even if the two tables come from
+    // different Berth releases. Release 0.8.0 checks and clears the mark at priority -1000, so we
+    // check it at -1001 and clear it at -999.
     table.chains.extend([
         Chain::filter("untrack", Hook::Prerouting, -300, untrack),
         Chain::filter("mark_route", Hook::Prerouting, 1000, mark),

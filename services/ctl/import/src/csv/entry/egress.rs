@@ -7,14 +7,15 @@
 use super::super::columns::Column;
 use super::cells::Cells;
 
-/// Returns the note that tells the user how to complete the imported egress claim `name`.
+/// Returns a note with the `berthctl claim set` command that restores the settings of the egress
+/// claim `name`. The import itself restores only the claim's address.
 pub(super) fn completion_note(cells: &mut Cells, name: &str) -> Result<String, String> {
     let selector = cells.one(Column::EgressSelector)?;
     let ports = cells.one(Column::EgressPortsPerNode)?;
     let mut words = vec![quoted(name)];
-    // An empty selector cell is ambiguous. If the ports cell is filled, the row includes the
-    // claim's settings, so the claim selects all pods. If both cells are empty, the file lacks the
-    // settings, so print a placeholder for the user to fill in.
+    // An empty selector cell can mean "all pods", or that the file does not include the claim's
+    // settings. The ports cell tells these cases apart, because it is filled whenever the settings
+    // are included. If they are missing, print a placeholder for the user to fill in.
     words.push(match (selector, ports) {
         ("", "") => "--pod-labels SELECTOR".to_owned(),
         ("", _) => "--all-pods".to_owned(),
@@ -35,7 +36,7 @@ pub(super) fn completion_note(cells: &mut Cells, name: &str) -> Result<String, S
     ))
 }
 
-/// Quotes `text` if a shell would not pass it on as one unchanged word.
+/// Quotes `text` for a shell, unless it contains only safe characters.
 fn quoted(text: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:=,".contains(letter);
     if text.chars().all(is_plain) {
