@@ -61,9 +61,9 @@ pub struct NatBypass {
     checked: Option<Checked>,
     /// True if the NAT rules have changed since the last check.
     has_rule_change: bool,
-    /// The result of an earlier check of the NAT rules. Flows that it allowed to bypass NAT may
-    /// have skipped a rule that was added since. It is kept until their conntrack entries are
-    /// deleted.
+    /// The result of an earlier check of the NAT rules, from before the latest change. It tells us
+    /// which flows may have skipped a newly added rule. We keep this result until we have deleted
+    /// the conntrack entries of those flows.
     superseded: Option<Checked>,
     /// True if we have already warned that outdated conntrack entries could not be deleted.
     has_warned: bool,
@@ -127,8 +127,8 @@ impl NatBypass {
         // Ignore errors from this lease renewal and from `self.write` below. If they persist, they
         // are logged after the next check of the NAT rules.
         let _ = self.renew_lease();
-        // Checks of the NAT rules are rate-limited. But if no traffic is eligible for the bypass,
-        // the check reads no rules, so it may run at once.
+        // Reading the NAT rules is expensive, so checks are rate-limited. If no traffic is eligible
+        // for the bypass, a check reads no rules, and the limit does not apply.
         let may_check = self.pace.has_waited_enough() || classes.is_empty();
         if self.pace.is_due() || is_outdated && may_check {
             let obstacle = self.prove(host, classes);
@@ -185,8 +185,8 @@ impl NatBypass {
     /// conntrack entries of existing flows that may have skipped a new rule.
     fn apply(&mut self, host: &Host, scope: &Scope) -> Result<(), String> {
         self.write(scope).map_err(|error| error.to_string())?;
-        // Renew the lease before the slow step below. If the table was just recreated, it has no
-        // lease yet, and does nothing without one.
+        // The table's rules match only while they have a lease (see `lease.rs`), and a newly
+        // created table has none. So renew the lease now, before the slow deletion below.
         let renewed = self.renew_lease();
         if let Some(earlier) = &self.superseded {
             match missed::restart_flows(host, earlier) {
@@ -198,8 +198,8 @@ impl NatBypass {
                 }
                 Err(_) => {}
             }
-            // Deleting conntrack entries can take most of the lease's few seconds, so renew it
-            // again.
+            // The lease lasts only a few seconds, and deleting conntrack entries can take most of
+            // that time. So renew the lease again.
             let _ = self.renew_lease();
         }
         renewed.map_err(|error| format!("the table's lease cannot be renewed: {error}"))
@@ -214,8 +214,8 @@ impl NatBypass {
         }
     }
 
-    /// Renews the bypass table's lease, without which its rules stop matching after a few seconds.
-    /// Does nothing if there is no table.
+    /// Renews the bypass table's lease. Without a renewal, the table's rules stop matching after a
+    /// few seconds. Does nothing if there is no table.
     fn renew_lease(&mut self) -> io::Result<()> {
         let has_table = self
             .table
@@ -235,7 +235,8 @@ impl NatBypass {
         if renewed.is_ok_and(|families| families.len() >= checked.proofs.iter().flatten().count()) {
             return Ok(());
         }
-        // If another program has flushed the table, the next write restores it.
+        // The renewal has failed. Check whether another program has flushed the table, so that the
+        // next write can restore the table.
         self.table.verify();
         sent?;
         Err(io::Error::other(

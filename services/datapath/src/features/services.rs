@@ -91,7 +91,8 @@ pub struct Freshness {
 
 #[derive(Debug)]
 struct State {
-    /// All known Services. To hold both locks, lock this `State` first and the catalog second.
+    /// All known Services. The catalog has its own lock. Code that needs both locks must lock this
+    /// `State` first and the catalog second.
     catalog: &'static SharedCatalog,
     maps: Maps,
     cluster_ips: ClusterIps,

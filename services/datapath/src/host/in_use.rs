@@ -20,11 +20,12 @@ use crate::kernel::{Kernel, MAIN, tcp_sockets};
 /// route, or a VPN's replacement for one, such as `0.0.0.0/1` and `128.0.0.0/1`.
 const LENGTH_MIN: u8 = 8;
 
-/// Calls `visit` for every range that is in use by something other than Berth, possibly several
-/// times. The ranges are not collected, because a node may have a million routes.
+/// Calls `visit` for every address range that something other than Berth uses. The same range can
+/// be visited several times. This takes a callback instead of returning a list, because a node can
+/// have a million routes.
 ///
-/// They come from all routing tables and rules, the node's addresses and name servers, and the
-/// peers of open connections.
+/// The ranges come from all routing tables and rules, the node's addresses and name servers, and
+/// the peers of open connections.
 pub fn visit_ranges_in_use(mut visit: impl FnMut(IpNet)) -> Result<(), Error> {
     let mut add = |range: IpNet| {
         if shows_use(range) {
@@ -86,7 +87,7 @@ fn is_in_use(route: &ListedRoute<'_>) -> bool {
     !route.is_berths() && shows_use(route.to)
 }
 
-/// Returns true if Berth has added the route for one of its whole subnets.
+/// Returns true if this is Berth's own route to a whole pod subnet, rather than to a single pod.
 fn is_own_subnet(route: &ListedRoute<'_>) -> bool {
     route.is_berths_route_to_pods()
         && (LENGTH_MIN..route.to.max_prefix_len()).contains(&route.to.prefix_len())

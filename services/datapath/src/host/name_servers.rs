@@ -8,18 +8,19 @@ use std::path::{Path, PathBuf};
 /// The place where the Helm chart mounts the node's `/etc` in the agent's container. The
 /// container's own `resolv.conf` is only a copy from the time when its pod started.
 const MOUNTED_ETC: &str = "host/etc";
-/// The files in which local stubs list the servers to which they forward.
+/// The files in which local DNS stub resolvers list their upstream name servers.
 const UPSTREAM_FILES: [&str; 4] = [
     "run/systemd/resolve/resolv.conf",
     "run/NetworkManager/no-stub-resolv.conf",
     "run/dnsmasq/resolv.conf",
     "run/resolvconf/resolv.conf",
 ];
-/// The folder in which systemd-resolved keeps a file for each interface. If a VPN's name servers
-/// are used only for certain domains (split DNS), they are listed nowhere else.
+/// The folder in which systemd-resolved keeps a file for each interface. With split DNS, a VPN's
+/// name servers handle only certain domains. Such servers are listed only in this folder.
 const LINKS_FOLDER: &str = "run/systemd/resolve/netif";
 
-/// Returns the name servers that the files below `root` list. Missing files are skipped.
+/// Reads the DNS configuration files under the directory `root`, and returns the name servers in
+/// them. Missing files are skipped.
 pub fn read(root: &Path) -> BTreeSet<IpAddr> {
     let links = fs::read_dir(root.join(LINKS_FOLDER)).into_iter().flatten();
     let mut files = Vec::from_iter(links.flatten().map(|entry| entry.path()));

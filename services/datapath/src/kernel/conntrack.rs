@@ -75,8 +75,8 @@ pub fn sweep(is_ipv6: bool, mut visit: impl FnMut(&Translation) -> bool) -> io::
     })
 }
 
-/// Calls `visit` with the addresses of each connection that has had a reply, both before and after
-/// NAT.
+/// Calls `visit` with the source and destination address of each connection that has had a reply.
+/// If NAT has changed an address, both the original and the translated address are visited.
 pub fn visit_answered(mut visit: impl FnMut(IpAddr)) -> io::Result<()> {
     let request = netfilter_message(GET, NLM_F_DUMP, 0, 0, &[]);
     let listed = Socket::open(NETLINK_NETFILTER)?.exchange(&request, |message| {

@@ -19,8 +19,9 @@ const RTA_DST: u16 = 1;
 /// added.
 const STATIC: u8 = 4;
 
-/// A route of which only the destination and the protocol are decoded. A node may have a million
-/// routes, and most callers need the next hops of only a few.
+/// A partly decoded route: only its destination and protocol have been read. The next hops are
+/// decoded on demand, because a node can have a million routes and most callers need only a few of
+/// them.
 pub struct ListedRoute<'a> {
     pub to: IpNet,
     protocol: u8,
@@ -28,7 +29,8 @@ pub struct ListedRoute<'a> {
 }
 
 impl<'a> ListedRoute<'a> {
-    /// Returns `None` for a default route, which has no destination.
+    /// Parses a route's netlink message. Returns `None` for a default route, which has no
+    /// destination.
     fn read(message: &'a [u8]) -> Option<Self> {
         let body = message.get(HEADER_BYTES..)?;
         let (header, attributes) = body.split_first_chunk::<ROUTE_HEADER_BYTES>()?;
@@ -44,7 +46,7 @@ impl<'a> ListedRoute<'a> {
         (Protocol::EgressIp as u8..=Protocol::Pods as u8).contains(&self.protocol)
     }
 
-    /// Returns true if Berth has added the route to deliver packets to pods or to their subnet.
+    /// Returns true if this is one of Berth's routes to pods or to a pod subnet.
     pub fn is_berths_route_to_pods(&self) -> bool {
         [Protocol::Overlay as u8, Protocol::Pods as u8].contains(&self.protocol)
     }

@@ -23,9 +23,9 @@ pub struct EgressClaim {
     pub destinations: Vec<IpNet>,
     /// The destinations for which the claim's addresses are never used.
     pub except: Vec<IpNet>,
-    /// The networks that are directly connected to this node. New connections to these networks do
-    /// not get the claim's addresses. The list leaves out the networks of two interfaces: the
-    /// uplink, and the interface on which the claim's addresses are announced.
+    /// The networks that are directly connected to this node, except those on the uplink and on the
+    /// interface that announces the claim's addresses. A new connection to a listed network does
+    /// not use the claim's addresses as its source.
     pub connected: Vec<IpNet>,
     pub ports: EgressPorts,
     /// Maps the address of each selected pod on this node to its sandbox's container ID.
@@ -39,8 +39,8 @@ impl EgressClaim {
         all.find(|address| address.is_ipv6() == is_ipv6)
     }
 
-    /// Returns the destination networks for which new connections from this node get one of the
-    /// claim's addresses as their source.
+    /// Returns the destination networks that the claim applies to on this node. A new connection to
+    /// one of these networks gets one of the claim's addresses as its source.
     pub(crate) fn hosts(&self) -> Vec<IpNet> {
         self.hosts_without(&self.connected)
     }

@@ -26,8 +26,8 @@ pub(super) fn set() -> Set {
     Set {
         name: SET.to_owned(),
         key: Key::Family,
-        // The set has one element per IP family, but needs more room. Expired elements count
-        // against its size until the kernel garbage-collects them.
+        // Only one element per IP family is valid at a time. The size is larger, because expired
+        // elements take up room until the kernel garbage-collects them.
         kind: SetKind::RecentFor {
             timeout_ms: LEASE_MS,
             size: 16,
@@ -36,15 +36,17 @@ pub(super) fn set() -> Set {
     }
 }
 
-/// Returns the match that holds while the lease of the packet's IP family is valid.
+/// Returns a rule condition that matches a packet if the lease for its IP family has not expired.
 pub(super) fn is_valid() -> Step {
     Field::Family.is_in(SET)
 }
 
-/// Builds the rule that renews the lease when it sees the agent's renewal datagram. The rule
-/// belongs in a NAT chain of the output hook, which sees only the first packet of each connection.
-/// It drops the datagram, which thus creates no conntrack entry and never reaches the node's filter
+/// Builds the rule that matches the agent's renewal datagram, renews the lease, and drops the
+/// datagram. The dropped datagram creates no conntrack entry and never reaches the node's filter
 /// rules.
+///
+/// Put this rule in a NAT chain of the output hook. Such a chain sees only the first packet of each
+/// connection.
 pub(super) fn renewal_rule() -> Rule {
     Rule::from([
         Field::Priority.is(&RENEWAL_PRIORITY.to_ne_bytes()),
@@ -54,8 +56,8 @@ pub(super) fn renewal_rule() -> Rule {
     ])
 }
 
-/// Sends the datagram that renews the lease of one IP family. The socket sends it to itself, so no
-/// other program receives it if the nftables rule that should drop it is missing.
+/// Sends the datagram that renews the lease of one IP family. The datagram is addressed to the
+/// sending socket. So even if nftables fails to drop it, no other program receives it.
 pub(super) fn send_renewal(is_ipv6: bool) -> io::Result<()> {
     let loopback = if is_ipv6 {
         IpAddr::from(Ipv6Addr::LOCALHOST)

@@ -1,7 +1,8 @@
-//! Makes flows pass the NAT chains again if they have skipped a new rule.
+//! Finds flows that have skipped a new NAT rule, and sends them through the NAT chains again.
 //!
-//! The agent needs a moment to notice a new rule. A flow that starts in that time takes the bypass,
-//! and its conntrack entry would keep it untranslated for as long as it has traffic.
+//! When another program adds a NAT rule, the agent needs a moment to notice. A flow that starts in
+//! that moment still bypasses the NAT chains. Conntrack remembers that decision, so without this
+//! module the flow would stay untranslated until it goes idle.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,9 +16,12 @@ use crate::host::rules::{Depth, FAMILIES};
 use crate::kernel::conntrack::untranslated::{self, FirstPacket};
 use crate::kernel::nftables::{Family, Nftables};
 
-/// Deletes the conntrack entries of flows that may have skipped a new NAT rule. Those are the flows
-/// that the `earlier` check allowed to bypass NAT, and that a current rule may affect. Update the
-/// bypass table before calling this, or the flows would bypass NAT again.
+/// Deletes the conntrack entries of flows that may have skipped a new NAT rule. An entry is deleted
+/// only if both of these are true:
+/// - `earlier`, the previous check of the NAT rules, allowed the flow to bypass NAT.
+/// - One of the current NAT rules might affect the flow.
+///
+/// Update the bypass table before calling this, or the flows would bypass NAT again.
 pub(super) fn restart_flows(host: &Host, earlier: &Checked) -> io::Result<()> {
     host.forget_legacy_tables();
     for (family, proof) in FAMILIES.into_iter().zip(&earlier.proofs) {
@@ -53,9 +57,11 @@ pub(super) fn contains(class: &Packets, packet: &FirstPacket) -> bool {
             .contains(packet.port.into())
 }
 
-/// Reconstructs which traffic could bypass NAT under a table that a killed agent has left in the
-/// kernel. Returns `None` if there is no such table. The destinations and ports that the table
-/// excludes are not read, so the result may include more traffic than the table allowed.
+/// Reads the bypass table that a killed agent has left in the kernel, and returns the traffic that
+/// this table allowed to bypass NAT. Returns `None` if there is no such table.
+///
+/// This function does not read the table's exceptions for certain destinations and ports. So the
+/// result can include more traffic than the table really allowed.
 pub(super) fn read_leftover(socket: &mut Nftables, classes: &Classes) -> Option<Checked> {
     if !socket.has_table(&table::id()).ok()? {
         return None;

@@ -89,13 +89,13 @@ fn first_packets() -> Packets {
         .with(Field::DestinationPort, Values::range(0..=0xffff))
 }
 
-/// Returns the addresses of those `networks` that have the given IP family.
+/// Returns all addresses of the given IP family that lie in `networks`.
 fn addresses(networks: &[IpNet], is_ipv6: bool) -> Values {
     let all = networks.iter().copied();
     Values::of_networks(all.filter(|network| network.addr().is_ipv6() == is_ipv6))
 }
 
-/// Returns true if a connection that takes the bypass skips the chain `base`.
+/// Returns true if `base` is one of the NAT chains that the bypass skips.
 fn is_skipped(base: &BaseChain) -> bool {
     base.is_nat && base.priority >= PRIORITY && matches!(base.hook, Hook::Prerouting | Hook::Output)
 }
@@ -121,9 +121,10 @@ impl Proof {
         Ok(proof)
     }
 
-    /// Returns the sets of packets that were allowed to skip the NAT chains when `self` was
-    /// computed, but that a current NAT rule may affect. The result is empty unless the rules have
-    /// changed since then.
+    /// Finds the packets that may have skipped a new NAT rule. `self` is an earlier check of the
+    /// rules, which allowed certain packets to skip the NAT chains. This returns the subsets of
+    /// those packets that a current rule might affect. If the rules have not changed since that
+    /// check, the result is empty.
     pub fn find_missed(
         &self,
         classes: &Classes,
@@ -154,8 +155,9 @@ impl Proof {
 }
 
 impl Exceptions {
-    /// Removes the excepted destinations and ports from the packet set `class`. Returns `None` if
-    /// no packets remain, or if `self.obstacle` rules out the bypass altogether.
+    /// Returns the part of the packet set `class` that is allowed to bypass NAT. That part leaves
+    /// out all packets to `self.destinations` or `self.ports`. Returns `None` if no packets remain,
+    /// or if `self.obstacle` rules out the bypass altogether.
     fn remove_from(&self, mut class: Packets, is_ipv6: bool) -> Option<Packets> {
         let destinations = addresses(&self.destinations, is_ipv6);
         let ports = Values::of(self.ports.iter().copied());

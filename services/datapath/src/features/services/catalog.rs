@@ -158,7 +158,7 @@ impl Catalog {
         (*first == frontend).then(|| (&**service, target.unpack()))
     }
 
-    /// Returns the kind and the backends of `frontend` for the nftables table.
+    /// Returns the kind and the backends that the nftables table should use for `frontend`.
     pub fn nat_target(&self, frontend: Frontend) -> Option<(Kind, Target)> {
         let claims = self
             .claims
@@ -239,9 +239,10 @@ impl Catalog {
     fn set_slice(&mut self, name: Name, fact: Option<&EndpointSliceFact>) -> Vec<Name> {
         let service = fact.map(|fact| full_name(&fact.namespace, &fact.service));
         let former = self.service_of_slice.get(&name).cloned();
-        // Ignore an update that removes all endpoints of the `kubernetes` Service. A cluster's only
-        // API server removes its endpoint when it stops. Without the old endpoint, Berth's operator
-        // could not reconnect and learn that the API server is back.
+        // Ignore an update that removes all endpoints of the `kubernetes` Service. This happens
+        // when a cluster has only one API server, and that server stops. Berth's operator reaches
+        // the API server through this Service. Without the old endpoint, the operator could never
+        // reconnect, so we would never learn of the new endpoint.
         let is_emptied = fact.is_some_and(|fact| fact.endpoints.is_empty());
         if is_emptied && former == service && service.as_deref() == Some("default/kubernetes") {
             return Vec::new();

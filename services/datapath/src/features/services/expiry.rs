@@ -21,16 +21,17 @@ impl Services {
         EXPIRY.write(&self.folder, *expiry)
     }
 
-    /// Tells the eBPF programs whether the node has a Service proxy, which is kube-proxy or Berth's
-    /// nftables replacement for it. Without a proxy to fall back on, the programs translate every
-    /// connection that they can.
+    /// Tells the eBPF programs whether the node has a Service proxy: either kube-proxy or Berth's
+    /// nftables replacement for it. If there is no proxy to fall back on, the programs translate
+    /// every connection that they can.
     pub fn set_has_proxy(&self, has_proxy: bool) -> Result<(), Error> {
         let mut expiry = self.expiry();
         expiry.has_kube_proxy = has_proxy.into();
         EXPIRY.write(&self.folder, *expiry)
     }
 
-    /// Returns true if the deadline for translating Services has passed.
+    /// Returns true if the eBPF programs have stopped translating Service addresses, because the
+    /// deadline set by [`Self::translate_until`] has passed.
     pub fn has_expired(&self) -> bool {
         self.expiry().has_passed()
     }

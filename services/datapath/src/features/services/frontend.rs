@@ -17,15 +17,16 @@ pub struct Frontend {
     pub transport: Transport,
 }
 
-/// The kind of a Service frontend. If several Services use the same frontend, the kind listed first
-/// wins, so no Service can take over another's cluster IP.
+/// The kind of a Service frontend. If several Services use the same address, port and protocol, the
+/// kind that comes first in this enum wins. So no Service can take over another Service's cluster
+/// IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     ClusterIp,
     NodePort,
     /// A node port with `externalTrafficPolicy: Local`, on the address of one particular node. Only
-    /// the eBPF programs need this kind. They choose the backend on the client's node, so they must
-    /// know which backends belong to the node that the client addressed.
+    /// the eBPF programs need this kind. When a client on node A connects to a node port of node B,
+    /// the programs on A choose the backend. So A must know which backends run on B.
     NodePortOfOneNode,
     External,
 }
@@ -35,8 +36,8 @@ pub enum Kind {
 pub struct Target {
     /// The backends that receive new connections, in sorted order.
     pub backends: Vec<SocketAddr>,
-    /// The backends to which a UDP socket may stay connected, in sorted order. It is empty for
-    /// other protocols.
+    /// The backends that existing UDP sockets are allowed to keep using, in sorted order. The list
+    /// is empty for other protocols.
     pub serving: Vec<SocketAddr>,
     pub affinity_seconds: u32,
     /// True if the frontend is a cluster IP whose endpoints are all in the pod network. For any
@@ -44,8 +45,8 @@ pub struct Target {
     pub keeps_source: bool,
     /// True if the Service port has a usable endpoint anywhere in the cluster.
     pub has_endpoints: bool,
-    /// The addresses of the backends that may be pods on this node. Such a pod can reach itself
-    /// through the Service, and that hairpin connection must be masqueraded.
+    /// The addresses of the backends that run on this node, or whose node is unknown. A local
+    /// backend can reach itself through the Service. Such a hairpin connection must be masqueraded.
     pub own_addresses: Vec<IpAddr>,
     pub outside: Outside,
     /// The client networks that may connect to the frontend. An empty list allows all clients.
@@ -61,13 +62,14 @@ pub enum Outside {
     /// Outside callers get only these backends, which are on this node
     /// (`externalTrafficPolicy: Local`).
     LocalBackends(Vec<SocketAddr>),
-    /// Connections from outside are not translated. The operator or a server is too old to report
-    /// the Service's `loadBalancerSourceRanges`, so we cannot tell which clients are allowed.
+    /// Connections from outside are not translated, because we cannot tell which clients are
+    /// allowed. This happens if Berth's operator or one of its servers is too old to report the
+    /// Service's `loadBalancerSourceRanges`.
     NotTranslated,
 }
 
-/// The answer that a Service with `externalTrafficPolicy: Local` gives to its load balancer's
-/// health checks on this node.
+/// This node's answer to a load balancer's health checks. Only Services with
+/// `externalTrafficPolicy: Local` have such checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HealthCheck {
     pub port: u16,

@@ -62,8 +62,8 @@ pub fn is_kube_proxy_listening() -> bool {
     !tcp_sockets::list(LISTEN, Port::Local(METRICS_PORT)).is_empty()
 }
 
-/// Returns true if there is any sign of a running kube-proxy. A listener on its health port counts
-/// only if it does not belong to this process.
+/// Returns true if there is any sign of a running kube-proxy. This process may itself listen on
+/// kube-proxy's health port, so our own sockets on that port are ignored.
 pub fn is_kube_proxy_running() -> bool {
     let health = || tcp_sockets::list(LISTEN, Port::Local(HEALTH_PORT));
     is_kube_proxy_listening() || health().iter().any(|socket| !socket.is_own()) || has_process()
@@ -87,8 +87,8 @@ fn has_table_or_link(host: &Host) -> Result<bool, Error> {
     Ok(tables.iter().any(|table| table.name == NFTABLES_TABLE) || host.ipvs_link()?.is_some())
 }
 
-/// Returns the `nat` table of one IP family, with a reader for it, if that table jumps to
-/// kube-proxy's chain.
+/// Looks for an iptables `nat` table that jumps to kube-proxy's chain, in the given IP family.
+/// Returns a rule reader and that table, or `None` if there is no such table.
 fn find_iptables_nat(host: &Host, family: Family) -> io::Result<Option<(RuleReader<'_>, Table)>> {
     let mut reader = host.rules(family, Depth::Chains)?;
     let nat = TableId::new(family, "nat");

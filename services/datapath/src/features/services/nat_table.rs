@@ -1,5 +1,6 @@
-//! Maintains the *Service table*, the nftables table that translates calls to Services in place of
-//! kube-proxy. The table stays in the kernel when the agent exits.
+//! Maintains the *Service table*, the nftables table that replaces kube-proxy. The table redirects
+//! connections from a Service's address to one of its backends. It stays in the kernel when the
+//! agent exits.
 
 mod action;
 mod contents;
@@ -21,9 +22,9 @@ use contents::{CHECKSUM, Contents, Previous};
 use entry::Entry;
 use stale::Stale;
 
-/// The table's name. It is chosen because an agent of release 0.8.0 deletes any table with this
-/// name when it starts. Under another name, a rollback to 0.8.0 would leave outdated Service rules
-/// in the kernel.
+/// The table's name. It does not describe the table, but makes a rollback to release 0.8.0 safe. A
+/// 0.8.0 agent deletes any table with this name at startup. Under another name, the table would
+/// stay in the kernel with outdated Service rules.
 const NAME: &str = "berth-nat-bypass";
 
 /// Writes the Service table in the calling thread's network namespace.
@@ -42,7 +43,7 @@ fn id() -> TableId {
 }
 
 impl NatTable {
-    /// Returns true if the kernel has the table, whichever agent process has written it.
+    /// Returns true if the table exists in the kernel, even if an earlier agent process wrote it.
     pub fn exists() -> Result<bool, Error> {
         Nftables::open()?
             .has_table(&id())
@@ -77,7 +78,8 @@ impl NatTable {
     }
 
     /// Updates the table to match the catalog, in one transaction. `changed` must list the
-    /// frontends that may have changed since the previous call, even if that call failed.
+    /// frontends that may have changed since the previous call. A failed call also counts as a
+    /// previous call, so its frontends need not be listed again.
     pub fn write(
         &mut self,
         catalog: &SharedCatalog,
@@ -106,7 +108,8 @@ impl NatTable {
         }
         drop(previous);
         if is_first && self.adopt(&table, checksum) {
-            // The previous agent may have stopped before it could delete outdated affinities.
+            // The previous agent may have stopped before it could delete outdated session
+            // affinities. So schedule a check of every frontend's affinities.
             self.stale.affinities.extend(self.contents.frontends());
             return Ok(());
         }
@@ -137,8 +140,9 @@ impl NatTable {
         previous
     }
 
-    /// Reuses the table of an earlier agent process if it has the desired contents. That keeps the
-    /// session affinities, and the kernel does not need the memory for two tables.
+    /// If an earlier agent process has left a table with the desired contents, reuses that table
+    /// and returns true. Replacing the table would lose the session affinities, and the kernel
+    /// would briefly need memory for two tables.
     fn adopt(&mut self, wanted: &Table, checksum: Vec<u8>) -> bool {
         let has_checksum = |socket: &mut Nftables| {
             socket
@@ -148,8 +152,8 @@ impl NatTable {
         self.table.socket().is_ok_and(has_checksum) && self.table.adopt(wanted).unwrap_or(false)
     }
 
-    /// Deletes the session affinities and UDP conntrack entries that recent changes to the table
-    /// have made outdated. After an error, the next call tries again.
+    /// Deletes the session affinities and UDP conntrack entries that are outdated because the table
+    /// has changed. After an error, the next call tries again.
     pub fn delete_stale(&mut self) -> Result<(), Error> {
         let Self {
             table,
@@ -181,7 +185,7 @@ impl NatTable {
     }
 }
 
-/// Returns the value of `is_ipv6` for each IP family that occurs among `frontends`.
+/// Returns the IP families that occur in `frontends`: `false` for IPv4 and `true` for IPv6.
 fn families<'a>(frontends: impl IntoIterator<Item = &'a Frontend>) -> BTreeSet<bool> {
     frontends
         .into_iter()

@@ -186,9 +186,11 @@ impl PortPlanner<'_> {
         }
     }
 
-    /// Returns the client networks that may connect to `address`, one of the Service's external
-    /// addresses. An empty result allows all clients. As with kube-proxy, that is also the result
-    /// if the Service has source ranges only for the other IP family.
+    /// Returns the client networks that are allowed to connect to `address`, one of the Service's
+    /// external addresses. An empty result allows all clients.
+    ///
+    /// If all of the Service's source ranges are in the other IP family, the result is empty.
+    /// kube-proxy also allows all clients in that case.
     fn source_ranges(&self, balancer: &LoadBalancerFact, address: IpAddr) -> Vec<IpNet> {
         let mut addresses = balancer.addresses.iter();
         if !addresses.any(|text| parse_address(text) == Some(address)) {
@@ -200,9 +202,9 @@ impl PortPlanner<'_> {
             .filter_map(|text| parse_range(text));
         let mut ranges =
             Vec::from_iter(ranges.filter(|range| range.addr().is_ipv6() == address.is_ipv6()));
-        // If the load balancer's address is assigned to this node, the node's connections to that
-        // address also use it as their source. So if the ranges allow one of the node's addresses,
-        // allow the load balancer's address too.
+        // The load balancer's address may be assigned to this node. When the node then connects to
+        // that address, the kernel also uses it as the source address. So if the ranges allow one
+        // of the node's addresses, allow the load balancer's address too.
         let own = self.topology.addresses.get(&self.topology.node);
         let is_allowed = |own: &IpAddr| ranges.iter().any(|range| range.contains(own));
         if own.into_iter().flatten().any(is_allowed) {

@@ -8,18 +8,19 @@ use super::{ANSWERED, ORIGINAL, PORTS, PROTOCOL, REPLY, STATUS, Tuple, UDP, dele
 use crate::kernel::item::read_sysctl;
 use crate::kernel::netlink::{Attributes, find_number};
 
-/// The flag that makes a dump filter compare the protocol.
+/// The flag that tells the kernel to filter a conntrack dump by protocol.
 const BY_PROTOCOL: u32 = 1 << 3;
 /// The number of conntrack entries that kube-proxy allows for each processor.
 const ENTRIES_PER_PROCESSOR: usize = 32_768;
-/// The smallest conntrack table that kube-proxy sets.
+/// The lowest value to which kube-proxy sets `nf_conntrack_max`, however few processors there are.
 const ENTRIES_MIN: usize = 131_072;
 
 /// A tracked UDP flow.
 pub struct UdpFlow {
     /// The address and port to which the client sends.
     pub dialed: SocketAddr,
-    /// The address and port at which its packets arrive. They equal `dialed` if there is no DNAT.
+    /// The address and port at which the client's packets arrive. This equals `dialed` if there is
+    /// no DNAT.
     pub reached: SocketAddr,
     pub is_answered: bool,
 }
@@ -41,10 +42,11 @@ fn udp_flow(entry: &[u8]) -> Option<UdpFlow> {
     })
 }
 
-/// Gives conntrack the size and the TCP timeouts that kube-proxy sets by default. A larger size is
-/// kept, and so is a timeout that an administrator has changed.
+/// Sets conntrack's table size and TCP timeouts to kube-proxy's defaults. This never shrinks the
+/// table, and never overwrites a timeout that an administrator has changed.
 ///
-/// Errors are ignored, because a node in a container may not change these settings.
+/// Errors are ignored, because a node that runs in a container can lack permission to change these
+/// settings.
 pub fn tune_like_kube_proxy() {
     let read = |name| {
         read_sysctl(&format!("netfilter/{name}"))?

@@ -20,9 +20,10 @@ use crate::kernel::netlink::{Attributes, Socket, find, netfilter_body, netfilter
 const SYN_SENT: u8 = 1;
 /// How long to wait, after deleting conntrack entries, for reply packets that were still in flight.
 const REPLIES_ARRIVE_WITHIN: Duration = Duration::from_millis(50);
-/// The maximum number of rounds in which [`delete_reversed`] deletes conntrack entries. If a flow
-/// always has a packet in flight, there is about a 50% chance in each round that a reply creates
-/// its entry in the wrong direction again.
+/// The maximum number of rounds in which [`delete_reversed`] deletes conntrack entries. After each
+/// deletion, the flow's next packet creates a new entry. If that packet is a reply, the entry has
+/// the wrong direction, and another round is needed. On a busy flow, that happens about half the
+/// time.
 const ATTEMPTS_MAX: usize = 16;
 
 /// The addresses, protocol and destination port of a flow's first packet.
@@ -68,8 +69,9 @@ fn first_packet(entry: &[u8]) -> Option<FirstPacket> {
     })
 }
 
-/// Returns true if a TCP or SCTP connection has had no answer. The TCP state is checked too,
-/// because conntrack may have seen only one direction of an established connection.
+/// Returns true if a TCP or SCTP connection is still waiting for its first reply. A TCP connection
+/// must also be in the state `SYN_SENT`. Otherwise, an established connection would look unanswered
+/// if conntrack sees only one of its directions.
 fn is_opening(entry: &[u8]) -> bool {
     let state = find(entry, &[PROTOCOL_INFO, TCP_INFO, TCP_STATE]);
     flow(entry).is_some_and(|flow| {
@@ -89,9 +91,9 @@ fn key(entry: &[u8]) -> Option<Attributes> {
     Some(key)
 }
 
-/// Deletes the conntrack entries in `keys` whose connections have still had no reply. Each entry is
-/// read again just before the deletion, because its connection may have become established while a
-/// large table was being listed.
+/// Deletes each conntrack entry in `keys` if its connection has still had no reply. Listing a large
+/// conntrack table takes time, and a connection may have become established since it was listed. So
+/// each entry is read again just before the deletion.
 fn delete_if_still_opening(is_ipv6: bool, keys: &[Attributes]) -> io::Result<()> {
     let mut socket = Socket::open(NETLINK_NETFILTER)?;
     let family = if is_ipv6 { 10 } else { 2 };
@@ -111,10 +113,12 @@ fn delete_if_still_opening(is_ipv6: bool, keys: &[Attributes]) -> io::Result<()>
     Ok(())
 }
 
-/// Deletes the entries whose original direction is one of the tuples in `replies`.
+/// Deletes conntrack entries that were recreated with client and server swapped. `replies` has the
+/// reply tuples of the entries that we have just deleted. A swapped entry has one of those tuples
+/// as its original direction.
 ///
-/// If the first packet after a deletion is a reply, it creates an entry in the wrong direction. The
-/// client's packets then count as replies, and never pass the NAT chains.
+/// Conntrack creates a swapped entry if the first packet after the deletion comes from the server.
+/// The client's packets then count as replies, and never go through the NAT chains.
 fn delete_reversed(is_ipv6: bool, replies: &BTreeSet<Vec<u8>>) -> io::Result<()> {
     let mut may_have_more = !replies.is_empty();
     for _ in 0..ATTEMPTS_MAX {

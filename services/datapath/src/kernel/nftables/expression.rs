@@ -22,8 +22,8 @@ const DNAT: u32 = 1;
 const PORTS_SPECIFIED: u32 = 1 << 1;
 /// A flag for a NAT expression that makes the kernel pick a random source port.
 const RANDOM_PORTS: u32 = 1 << 4;
-/// The operation of the expression `dynset` that adds an element, or resets its timeout if it
-/// exists.
+/// The "update" operation of the `dynset` expression. It adds an element to a set. If the element
+/// already exists, its timeout is reset.
 const UPDATE: u32 = 1;
 /// The types of answer that the expression `reject` can send.
 const ICMP_UNREACHABLE: u32 = 0;
@@ -138,8 +138,8 @@ impl Step {
     }
 }
 
-/// Returns the expressions that load `fields` into consecutive registers, followed by the
-/// expression `user`. That expression reads the registers as one key.
+/// Returns a list of expressions that first loads `fields` into consecutive registers, and then
+/// runs the expression `user`. `user` reads those registers as one key.
 fn with_key(fields: &[Field], user: Expression) -> Vec<Expression> {
     let loads = fields.iter().scan(FIRST_WORD, |next, field| {
         let register = std::mem::replace(next, *next + field.words());
@@ -178,8 +178,9 @@ fn dnat_by_map(fields: &[Field], map: &str, is_ipv6: bool) -> Vec<Expression> {
     expressions
 }
 
-/// Builds the expressions that load the key and then the value into consecutive registers, and
-/// store both in `map`.
+/// Builds the expressions that store the packet's destination address and port in `map`, under a
+/// key made of `fields`. The key is loaded into the first registers, and the value into the next
+/// ones.
 fn record_destination(
     fields: &[Field],
     map: &str,

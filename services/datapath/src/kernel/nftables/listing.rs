@@ -230,7 +230,8 @@ impl Nftables {
                 };
                 should_delete(&entry).then(|| Element::from(entry.key.to_vec()))
             })?;
-            // The kernel may list an element twice, and would refuse the second deletion.
+            // Remove duplicates. The kernel can list an element twice, and would refuse to delete
+            // it a second time.
             changes.delete_elements(&part, map, &BTreeSet::from_iter(unwanted));
         }
         self.commit(changes)

@@ -18,13 +18,14 @@ pub struct ManagedTable {
     workarounds: Workarounds,
 }
 
-/// The changes that a table needs before this kernel accepts it.
+/// The ways in which a table must be adapted, because this kernel lacks some nftables features.
 #[derive(Clone, Copy, Debug, Default)]
 struct Workarounds {
     /// True if the table is written as [an `ip` and an `ip6` table](super::split), because the
     /// kernel has rejected it in the family `inet`.
     is_split: bool,
-    /// True if the table [drops the packets that it should reject](super::reject).
+    /// True if the kernel lacks the `reject` expression, so the table [drops packets instead of
+    /// rejecting them](super::reject).
     lacks_reject: bool,
 }
 
@@ -64,9 +65,9 @@ impl ManagedTable {
         Ok(())
     }
 
-    /// Updates the table incrementally, in one transaction. The transaction has the differences
-    /// between the last written table and `wanted`, and the changes to set elements that `fill`
-    /// adds.
+    /// Updates the table incrementally, in one transaction. The transaction contains the
+    /// differences between the last written table and `wanted`. The callback `fill` can add changes
+    /// to set elements.
     ///
     /// Returns false if the update is not possible or fails. The caller must then
     /// [replace](Self::replace) the table.
@@ -84,8 +85,8 @@ impl ManagedTable {
         is_done
     }
 
-    /// Replaces the whole table with `wanted` and the elements that `fill` adds, in one
-    /// transaction.
+    /// Replaces the whole table with `wanted`, in one transaction. The callback `fill` can add set
+    /// elements to that transaction.
     pub fn replace(&mut self, wanted: Table, fill: Fill) -> Result<(), Error> {
         self.written = None;
         self.commit_with_workarounds(&wanted, fill)?;
@@ -133,9 +134,9 @@ impl ManagedTable {
             changes.replace_table(part);
             fill(&mut changes, &part.id);
         }
-        // An `inet` table can be written either as one table, or as an `ip` and an `ip6` table. The
-        // kernel may still have the form that we are not writing. Delete that form in the same
-        // transaction, so that every packet passes exactly one of the two forms.
+        // An `inet` table has two possible forms in the kernel: a single table, or a pair of `ip`
+        // and `ip6` tables. An earlier write may have used the other form. Delete that form in the
+        // same transaction, so that every packet goes through exactly one form.
         let socket = self.socket()?;
         for present in socket.locate(&wanted.id).during(&step)? {
             if parts.iter().all(|part| part.id != present) {

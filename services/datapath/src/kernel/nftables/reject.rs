@@ -15,7 +15,7 @@ impl Step {
 }
 
 impl Table {
-    /// Makes all rules that reject packets drop them silently.
+    /// Changes every `reject` rule into a rule that drops the packet silently.
     pub(super) fn replace_rejects_with_drops(&mut self) {
         for chain in &mut self.chains {
             let rules = Arc::make_mut(&mut chain.rules).iter_mut();

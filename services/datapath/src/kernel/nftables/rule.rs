@@ -40,8 +40,8 @@ pub enum Step {
     /// Adds a key made of these fields to the named set, and increments that key's packet counter.
     /// If the set is full, the rest of the rule is skipped.
     Record(Vec<Field>, String),
-    /// Adds a key made of these fields to the named map, with the packet's destination address and
-    /// port as its value. If the key exists, only its timeout is reset.
+    /// Stores the packet's destination address and port in `map`, under a key made of `fields`. If
+    /// the key already exists, only its timeout is reset.
     RecordDestination {
         fields: Vec<Field>,
         map: String,

@@ -65,8 +65,7 @@ pub enum Key {
     },
     /// A port, or any other 2-byte number. It is not padded, because it is the key's only field.
     Port,
-    /// An IP family (IPv4 or IPv6). Only keys with several fields need padding, so this key has
-    /// none.
+    /// An IP family (IPv4 or IPv6). It is not padded, because it is the key's only field.
     Family,
     Link,
     LinkAndAddress {
@@ -121,13 +120,14 @@ pub enum SetKind {
         timeout_ms: u64,
         size: u32,
     },
-    /// A verdict map that may be too large to list. The elements are not stored in the [`Set`].
-    /// They are written by a [`super::Fill`] callback instead, as are those of `Large` and
+    /// A verdict map that can have very many elements. To save memory, the [`Set`] does not store
+    /// them. A [`super::Fill`] callback writes them instead. The same is true for `Large` and
     /// `Destinations`.
     LargeVerdicts,
-    /// A set that may be too large to list.
+    /// A set that can have very many elements. A [`super::Fill`] callback writes them.
     Large,
-    /// A map that may be too large to list, and whose values are addresses with ports.
+    /// A map whose values are addresses with ports. It can have very many elements, so a
+    /// [`super::Fill`] callback writes them.
     Destinations {
         is_ipv6: bool,
     },

@@ -1,17 +1,17 @@
 //! Splits an `inet` table into an `ip` and an `ip6` table of the same name. This module does no
 //! I/O.
 //!
-//! Some kernels, such as Docker Desktop's, have the expression `fib` only in those two families. An
-//! `inet` chain is attached to the IPv4 and the IPv6 hook, so the two tables together treat every
-//! packet exactly as the `inet` table would.
+//! Some kernels, such as Docker Desktop's, support the `fib` expression in `ip` and `ip6` tables,
+//! but not in `inet` tables. Splitting does not change how any packet is treated, because the
+//! kernel attaches an `inet` chain to both the IPv4 and the IPv6 hook anyway.
 
 use std::sync::Arc;
 
 use super::{Chain, Family, Field, Rule, Step, Table, TableId};
 
 impl TableId {
-    /// Returns the IDs of the two tables that may replace this one in the kernel, IPv4 first.
-    /// Returns `None` unless this is one of Berth's `inet` tables.
+    /// Returns the IDs that this table's `ip` and `ip6` halves have if the table is split, in that
+    /// order. Returns `None` unless this is one of Berth's `inet` tables.
     pub(super) fn halves(&self) -> Option<[Self; 2]> {
         let can_split = self.family == Family::Inet && super::is_own_table(&self.name);
         can_split.then(|| [Family::Ip, Family::Ip6].map(|family| Self::new(family, &self.name)))
@@ -42,9 +42,11 @@ impl Table {
     }
 }
 
-/// Adapts a rule to a table that sees only one IP family, by removing the rule's matches on the
-/// family. Returns `None` if the rule matches only the other family. This assumes that no action in
-/// the rule comes before a match on the family.
+/// Adapts a rule for an `ip` or `ip6` table, by removing the rule's conditions on the IP family.
+/// Returns `None` if the rule applies only to the other family.
+///
+/// The rule must test the family before it takes any action, such as counting or marking the
+/// packet.
 fn for_family(rule: &Rule, is_ipv6: bool) -> Option<Rule> {
     let is_true = [Step::family(is_ipv6), !Step::family(!is_ipv6)];
     let mut rule = rule.clone();

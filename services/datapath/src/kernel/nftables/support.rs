@@ -17,7 +17,7 @@ impl Nftables {
     /// Returns the features that `tables` need and the kernel lacks.
     pub fn missing_features(&mut self, tables: &[Table]) -> Vec<KernelFeature> {
         let mut missing = Vec::new();
-        // The set's order puts each feature after the features that it depends on.
+        // `KernelFeature` sorts each feature after its dependencies, so those are tested first.
         for feature in BTreeSet::from_iter(tables.iter().flat_map(needed_features)) {
             // Skip a feature that depends on a missing one. Its test would fail whether or not the
             // kernel has the feature itself.
@@ -29,15 +29,16 @@ impl Nftables {
         missing
     }
 
-    /// Returns true if `table` uses the expression `fib` in the family `inet`, and the kernel does
-    /// not have it there.
+    /// Returns true if `table` is an `inet` table that uses the `fib` expression, and the kernel
+    /// does not support `fib` in `inet` tables.
     pub(super) fn lacks_inet_fib_for(&mut self, table: &Table) -> bool {
         table.id.family == Family::Inet
             && steps(table).any(looks_up_route)
             && self.is_unsupported(&route_lookup_trial(Family::Inet))
     }
 
-    /// Returns true if `table` rejects packets, and the kernel cannot do that in its family.
+    /// Returns true if `table` uses the `reject` expression, and the kernel does not support
+    /// `reject` in the table's family.
     pub(super) fn lacks_reject_for(&mut self, table: &Table) -> bool {
         let chain = Chain::regular(TRIAL, vec![[Step::Reset].into()]);
         steps(table).any(Step::is_reject)

@@ -11,8 +11,8 @@ use super::{Chain, Set, Table, TableId, Transaction};
 /// [`Table`].
 pub type Fill<'a> = &'a dyn Fn(&mut Transaction, &TableId);
 
-/// Returns the changes that turn each table of `old` into the table at the same position in `new`.
-/// Returns `None` if that cannot be done incrementally, so that the tables must be replaced.
+/// Returns a transaction that turns `old[i]` into `new[i]`, for each index `i`. Returns `None` if
+/// an incremental update is not possible. The caller must then replace the tables.
 pub fn diff_tables(old: &[Table], new: &[Table]) -> Option<Transaction> {
     diff_tables_and_fill(old, new, &|_, _| {})
 }

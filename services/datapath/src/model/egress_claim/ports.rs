@@ -20,8 +20,8 @@ pub struct EgressPorts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenPorts {
     pub ports: RangeInclusive<u16>,
-    /// The share of the range's ports that were free when the agent last counted them, in eighths.
-    /// 0 means that the range is full, and 8 means that it is unused.
+    /// How much of the range was free when the agent last counted, in eighths. 0 means that all
+    /// ports are in use, and 8 means that all are free.
     pub free_eighths: u8,
 }
 

@@ -52,7 +52,8 @@ fn opt_out(full_name: &str) -> Option<ServiceOptOut> {
     Some(ServiceOptOut {
         namespace: namespace.into(),
         name: name.into(),
-        // Any text will do. An empty reason would mean that the pod no longer opts out.
+        // The catalog does not store the real reason, so use a placeholder. It must not be empty,
+        // because an empty reason means that the pod no longer opts out.
         reason: "saved".into(),
         ..ServiceOptOut::default()
     })

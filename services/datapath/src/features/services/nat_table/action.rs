@@ -16,24 +16,25 @@ use crate::pods::service_source::KUBE_PROXY_MARK;
 pub const MASQUERADE_UNLESS_POD: &str = "masquerade_unless_pod";
 /// The chain that rejects a connection with a TCP reset or an ICMP error.
 pub const REFUSE: &str = "refuse";
-/// The number of the first node-local backend of a frontend.
+/// The slot number at which a frontend's node-local backends start.
 ///
-/// The backend map is keyed by a frontend and a number, called a *slot*. Ordinary backends are
-/// numbered from 0, and never reach this value. With `externalTrafficPolicy: Local`, the backends
-/// for callers outside the cluster are numbered from here.
+/// The backend map's key is a frontend plus a number, called a *slot*. A frontend's ordinary
+/// backends use the slots 0, 1, 2 and so on, which stay far below this value. With
+/// `externalTrafficPolicy: Local`, callers outside the cluster get a second list of backends, all
+/// on this node. That list starts at this slot.
 pub const FIRST_LOCAL_SLOT: u32 = 0x1000_0000;
 
-/// Describes what one chain does with the first packet of a call.
+/// Describes what one chain does with the first packet of a connection to a Service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Action {
     /// Translates the destination to a random backend.
     Pick(Pick),
-    /// Refuses the call, because the Service has no endpoints.
+    /// Refuses the connection, because the Service has no endpoints.
     Refuse,
-    /// Drops the packet, because the Service's traffic policy is `Local` and this node has none of
-    /// its endpoints.
+    /// Drops the packet, because the Service's traffic policy is `Local` and the Service has no
+    /// endpoint on this node.
     Drop,
-    /// Leaves the call untranslated.
+    /// Leaves the connection's destination unchanged.
     Skip,
     /// Drops the packet unless its source is in one of these networks.
     Guard(Box<[IpNet]>),
@@ -157,9 +158,10 @@ impl Pick {
             let fields = [vec![Field::Source { is_ipv6 }], dialed.fields()];
             rules.push(translate(fields.concat(), maps::affinities(is_ipv6)));
         }
-        // Pick a random backend. A concurrent update may have just removed it, so fall back to the
-        // first backend, and then to dropping the packet. The packet must not pass untranslated,
-        // because its conntrack entry would keep its retransmissions untranslated too.
+        // Pick a random backend. If a concurrent update has just removed that backend, use the
+        // first backend. If that is gone too, drop the packet. If we let the packet pass
+        // untranslated, conntrack would remember that, and would leave all retransmissions
+        // untranslated too.
         rules.extend([pick(self.count), pick(1), [Step::Drop].into()]);
         rules
     }

@@ -15,8 +15,8 @@ use super::maps::{self, AddressSet, Class, Map};
 use crate::features::services::frontend::Frontend;
 use crate::kernel::nftables::{Chain, Element, Key, Set, SetKind, Table, TableId, Transaction};
 
-/// The set whose only element is a checksum of the whole table. A restarted agent compares it to
-/// find out whether the table already has the desired contents.
+/// The name of a set whose only element is a checksum of the whole table. A restarted agent reads
+/// the checksum to find out whether the table already has the desired contents.
 pub const CHECKSUM: &str = "checksum";
 
 /// The prefix length of the largest IPv4 Service CIDR that Kubernetes allows.
@@ -36,7 +36,8 @@ pub struct Contents {
     entries_hash: u64,
 }
 
-/// The previous state of everything that has changed since the last transaction.
+/// The old values of the entries and addresses that have changed since the last nftables
+/// transaction.
 #[derive(Debug, Default)]
 pub struct Previous {
     /// The previous entry of each changed frontend. For a new frontend, that entry is empty.
@@ -111,12 +112,14 @@ impl Contents {
         self.chains.contains_key(&Action::Skip)
     }
 
-    /// Returns those of `networks` that are Service CIDRs. A network qualifies if it contains a
-    /// cluster IP, and no smaller network in the list lies inside it and contains one too.
-    /// Networks with a prefix shorter than [`SERVICE_PREFIX_MIN`] never qualify.
+    /// Picks the Service CIDRs out of `networks`. A network counts as a Service CIDR if all of
+    /// these are true:
+    /// - It contains a cluster IP.
+    /// - It does not contain a smaller network from the list that also has a cluster IP.
+    /// - Its prefix length is at least [`SERVICE_PREFIX_MIN`].
     ///
-    /// The table drops connections to unknown addresses in a Service CIDR. It must not do that in
-    /// the other networks, which may contain real hosts.
+    /// The distinction matters because the table drops connections to unknown addresses in a
+    /// Service CIDR. In any other network, such addresses could belong to real hosts.
     fn find_service_cidrs(&self, networks: &[IpNet]) -> Vec<IpNet> {
         let has_cluster_ip = |network: &&IpNet| {
             let first = (AddressSet::ClusterIps, network.network());

@@ -12,13 +12,14 @@ use crate::kernel::nftables::Element;
 /// The contents of the Service table for one frontend.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// The verdict maps that list the frontend, each with the chain to which it leads.
+    /// The verdict maps that contain this frontend. Each map is paired with the action of the chain
+    /// to which that map sends the frontend's packets.
     pub actions: Box<[(Map, Action)]>,
-    /// The addresses that this frontend adds to the address sets which all frontends share.
+    /// The addresses that this frontend needs in the table's shared address sets.
     pub addresses: Box<[(AddressSet, IpAddr)]>,
     backends: Packed,
-    /// The backends on this node, which serve callers outside the cluster if the Service has
-    /// `externalTrafficPolicy: Local`. Otherwise the list is empty.
+    /// The backends for callers outside the cluster, which are all on this node. The list is empty
+    /// unless the Service has `externalTrafficPolicy: Local`.
     local_backends: Packed,
 }
 
@@ -79,7 +80,8 @@ impl Entry {
         self.actions.iter().any(|(listed, _)| *listed == map)
     }
 
-    /// Returns true if some caller's new connections may go to `backend`.
+    /// Returns true if this entry lists `backend`, for callers either inside or outside the
+    /// cluster.
     pub fn has_backend(&self, backend: SocketAddr) -> bool {
         self.slots().any(|(_, listed)| listed == backend)
     }
@@ -99,8 +101,9 @@ impl Entry {
             return self.slots().map(element).collect();
         }
         let listed = self.actions.iter().filter(|(listed, _)| *listed == map);
-        // The chain that checks source ranges needs `jump`, because an allowed packet must return
-        // to be translated. The other chains do not return, so they use `goto`.
+        // The chain that checks source ranges needs `jump`. An allowed packet must come back to the
+        // calling chain, whose later rules translate it. Packets need not come back from the other
+        // chains, so those use `goto`.
         let element = if map == Map::Guarded {
             Element::jump
         } else {

@@ -17,11 +17,12 @@ const DNAT_PRIORITY: i32 = -100;
 const SNAT_PRIORITY: i32 = 100;
 /// The conntrack status bit that is set for all packets of a connection except the first.
 const CONFIRMED: u32 = 0x08;
-/// The chain for calls from this node and its pods.
+/// The chain for connections from this node and its pods.
 const FROM_INSIDE: &str = "from_inside";
-/// The chain for new connections whose destination some NAT rule has translated.
+/// The chain for new connections whose destination has been changed by a NAT rule.
 const TRANSLATED: &str = "translated";
-/// The chain for new connections to a Service CIDR that no NAT rule has translated.
+/// The chain for new connections that are still addressed to a Service CIDR after all NAT rules
+/// have run.
 const UNKNOWN_SERVICE: &str = "unknown_service";
 
 /// The networks that the Service table treats specially.
@@ -29,8 +30,8 @@ const UNKNOWN_SERVICE: &str = "unknown_service";
 pub struct NatScope {
     /// The networks that pods reach through the node. They include the Service CIDRs.
     pub(crate) node_cidrs: Vec<IpNet>,
-    /// The pod CIDRs of another CNI plugin. That plugin's pods are recognised by their source
-    /// address, because their interfaces cannot be recognised.
+    /// The pod CIDRs of another CNI plugin. We cannot tell which interfaces belong to that plugin's
+    /// pods, so we recognise their packets by source address.
     pub(crate) other_pods: Vec<IpNet>,
 }
 
@@ -97,7 +98,8 @@ fn if_from_pod(scope: &NatScope, verdict: &Step) -> Vec<Rule> {
 /// lookup treats the port as a node port.
 fn lookups(maps: &[Map]) -> Vec<Rule> {
     let all = |classes| maps.iter().flat_map(move |map| dispatch(*map, classes));
-    // Node ports do not work on loopback addresses, because a backend could not reply to them.
+    // Do not serve node ports on loopback addresses. The client's source would be a loopback
+    // address too, and a backend could not reply to that.
     let loopbacks = ["127.0.0.0/8", "::1/128"]
         .into_iter()
         .flat_map(str::parse::<IpNet>);
@@ -129,13 +131,14 @@ fn is_local() -> Step {
     Field::DestinationType.is(&LOCAL.to_ne_bytes())
 }
 
-/// Builds the rules that see a connection's first packet after all NAT chains, including other
-/// programs'.
+/// Builds the rules that handle a connection's first packet after NAT. These rules run after
+/// Berth's NAT chains and those of other programs.
 fn after_nat(service_cidrs: &[IpNet]) -> Vec<Rule> {
     let mut rules = vec![
         Rule::from([!Field::ConnectionState.has_any(NEW), Step::Accept]),
-        // Skip retransmissions of the first packet. They still go to the original backend, so they
-        // would record its session affinity again even if that backend has since been removed.
+        // Skip retransmissions of the first packet. Conntrack sends them to the backend that was
+        // chosen first, even if that backend has since been removed. Without this rule, a
+        // retransmission could record a session affinity to a removed backend.
         Rule::from([Field::ConnectionStatus.has_any(CONFIRMED), Step::Accept]),
         Rule::from([
             Field::ConnectionStatus.has_any(DNAT),
@@ -157,7 +160,7 @@ fn after_nat(service_cidrs: &[IpNet]) -> Vec<Rule> {
 
 /// Builds the rules that masquerade hairpin connections, and that record session affinities. In a
 /// hairpin connection, a pod reaches itself through a Service. Without masquerading, the pod would
-/// drop the packets, because their source is its own address.
+/// receive packets from its own address, and would drop them.
 fn translated() -> Vec<Rule> {
     let hairpins = [false, true].map(|is_ipv6| {
         let pair = vec![Field::Source { is_ipv6 }, Field::Destination { is_ipv6 }];
@@ -174,10 +177,10 @@ fn translated() -> Vec<Rule> {
     hairpins.into_iter().chain(affinities).collect()
 }
 
-/// Builds the rules for packets to a Service CIDR that match no Service port. If the address is a
-/// known cluster IP, the connection is rejected. Otherwise the packet is dropped, because its
-/// Service may have just been created. A dropped packet leaves no conntrack entry, so a
-/// retransmission can still be translated.
+/// Builds the rules for packets that go to a Service CIDR but match no Service port. If the address
+/// is a known cluster IP, the connection is rejected. Otherwise the address may belong to a new
+/// Service that this node does not know yet, so the packet is dropped. A dropped packet leaves no
+/// conntrack entry, so a retransmission can still be translated.
 fn unknown_service() -> Vec<Rule> {
     let known = [false, true].map(|is_ipv6| {
         let is_known = Field::Destination { is_ipv6 }.is_in(&AddressSet::ClusterIps.name(is_ipv6));
@@ -186,8 +189,8 @@ fn unknown_service() -> Vec<Rule> {
     known.into_iter().chain([[Step::Drop].into()]).collect()
 }
 
-/// Builds the rules that refuse a call. TCP gets a reset, because the kernel limits the rate of
-/// ICMP errors.
+/// Builds the rules that refuse a connection. TCP gets a reset rather than an ICMP error, because
+/// the kernel rate-limits ICMP errors. Other protocols get the ICMP error "port unreachable".
 fn refuse() -> Vec<Rule> {
     let tcp = Rule::from([Field::Protocol.is(&[Transport::Tcp as u8]), Step::Reset]);
     let others =

@@ -10,7 +10,7 @@ use crate::features::services::frontend::Frontend;
 use crate::kernel::nftables::{Field, Key, Set, SetKind};
 use crate::kernel::{from_octets, octets};
 
-/// The most session affinities that a node remembers for each IP family.
+/// The maximum number of session affinities that a node stores for each IP family.
 const AFFINITIES_MAX: u32 = 131_072;
 
 /// A class of frontends whose keys have the same format. Each class has its own maps and chains.
@@ -26,7 +26,8 @@ pub struct Class {
 pub enum Map {
     /// The frontends that have source ranges.
     Guarded,
-    /// The frontends that treat callers outside the cluster differently.
+    /// The frontends that need one action for callers outside the cluster and another for callers
+    /// inside.
     Outside,
     All,
     /// The frontends that have session affinity.
@@ -39,8 +40,8 @@ pub enum Map {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AddressSet {
     ClusterIps,
-    /// The backends that may be on this node. Each key has the address twice, so that it matches a
-    /// packet from that backend to itself.
+    /// The backends that run on this node, or whose node is unknown. Each key is the pair (address,
+    /// address), so it matches a packet from a backend to itself.
     Hairpins,
 }
 

@@ -24,13 +24,14 @@ pub struct Stale {
 }
 
 impl Stale {
-    /// Records that a frontend's entry changes from `old` to `new`.
+    /// Call this when a frontend's entry changes from `old` to `new`. If the change can make
+    /// session affinities outdated, this marks the frontend for cleanup.
     pub fn note_affinities(&mut self, frontend: Frontend, old: &Entry, new: Option<&Entry>) {
         if !old.is_in(Map::Sticky) {
             return;
         }
-        // If the external traffic policy has changed, a client's backend may still exist, but may
-        // no longer be allowed for that client.
+        // If the external traffic policy has changed, reset all of the frontend's affinities. The
+        // new policy might forbid a client's backend, even though that backend still exists.
         let is_alike = |new: &&Entry| {
             new.is_in(Map::Sticky) && new.is_in(Map::Outside) == old.is_in(Map::Outside)
         };
@@ -47,9 +48,9 @@ impl Stale {
         self.reset.clear();
     }
 
-    /// Returns true if the UDP flow's conntrack entry must be deleted. That is the case if the
-    /// entry sends the flow to a backend that is no longer serving, or keeps it from being
-    /// translated.
+    /// Returns true if the UDP flow's conntrack entry must be deleted. There are two such cases:
+    /// - The entry sends the flow to a backend that is no longer serving.
+    /// - The flow is addressed to a Service, but the entry leaves it untranslated.
     pub fn is_flow_stale(&self, contents: &Contents, flow: &UdpFlow) -> bool {
         let dialed = Frontend {
             address: flow.dialed.ip(),
@@ -61,17 +62,18 @@ impl Stale {
             return false;
         };
         if flow.reached == flow.dialed {
-            // The flow is untranslated, so it began before the frontend existed, and is stale. Node
-            // ports are an exception, because we match them only by port number. If such a flow has
-            // had replies, it probably goes to the same port on an unrelated host, so keep it.
+            // The flow is untranslated, so it began before the frontend existed. Such a flow is
+            // stale, with one exception: a flow to a node port that has had replies. We match node
+            // ports only by port number, so that flow probably goes to an unrelated host that uses
+            // the same port.
             return contents.get(frontend).is_some()
                 && !(frontend.is_node_port() && flow.is_answered);
         }
         serving.binary_search(&flow.reached).is_err()
     }
 
-    /// Returns true if a session affinity from the destination `dialed` to `backend` is outdated
-    /// and must be deleted.
+    /// Returns true if a session affinity is outdated and must be deleted. The affinity applies to
+    /// a client that connects to `dialed`, and sends that client to `backend`.
     pub fn is_affinity_stale(
         &self,
         contents: &Contents,
@@ -90,8 +92,9 @@ impl Stale {
     }
 }
 
-/// Finds the frontend for the destination `dialed`. That is `dialed` itself if it is a current or
-/// just removed frontend. Otherwise it is the node port with the same port number.
+/// Returns the frontend that handles connections to `dialed`. If `dialed` is a frontend, or was one
+/// until the latest changes, this returns `dialed`. Otherwise it returns the node port with the
+/// same port number.
 fn resolve(
     contents: &Contents,
     dialed: Frontend,
