@@ -101,7 +101,8 @@ pub struct Node {
     has_unrecorded: bool,
     table: ManagedTable,
     source_table: ManagedTable,
-    /// The source checks inside pods whose packets bypass the node, keyed by container ID.
+    /// The source address checks that are installed inside pods, keyed by container ID. A pod needs
+    /// them if its packets bypass the node.
     pod_sources: BTreeMap<String, SandboxSources>,
     steering: steering::State,
     foreign_rules: foreign_rules::State,

@@ -32,7 +32,7 @@ pub fn is_volume(name: &str) -> bool {
     name.strip_prefix("pvc-").is_some_and(is_uid)
 }
 
-/// Returns true if a raft replica has ever run on this folder.
+/// Returns true if a raft replica has ever stored its data in this folder.
 pub fn has_data(folder: &Path) -> bool {
     MARKER_FILES.iter().all(|file| folder.join(file).exists())
 }

@@ -26,7 +26,8 @@ pub const MEMBERS: &str = "berth-members";
 /// name in their pods.
 pub const RECORD: &str = "record";
 
-/// Returns the newest cluster that the operator knows of, from the JSON text of its [`RECORD`].
+/// Parses the JSON text of the operator's [`RECORD`], and returns the newest cluster that the
+/// operator knows of.
 pub fn recorded_cluster(record: &str) -> Option<Summary> {
     let record: serde_json::Value = serde_json::from_str(record).ok()?;
     Summary::deserialize(record.get("cluster")?).ok()

@@ -20,7 +20,7 @@ pub struct Summary {
     /// The ledger revision of the last recovery, or 0 if there has been none.
     pub recovered_revision: u64,
     /// The time at which a recovery created this cluster, or 0 for the installation's first
-    /// cluster. `None` in summaries that a release before 0.9.0 wrote.
+    /// cluster. `None` if the summary was written by a release before 0.9.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored_wall_ms: Option<u64>,
     /// The ledger's revision, which grows with each change. A recovery makes it jump ahead.
@@ -31,15 +31,15 @@ pub struct Summary {
     pub changed_wall_ms: u64,
     pub has_whole_history: bool,
     pub member_id: u64,
-    /// The name of the server that these data belong to. The other raft members look for this
-    /// member under that name, so only the server with that name can use the data.
+    /// The name of the server that owns this data. The other raft members reach this member by that
+    /// name, so no other server can use the data.
     pub server: String,
     pub voters: Vec<u64>,
     /// The previous set of voters while a membership change is in progress (raft's joint
     /// consensus). During such a change, an election needs a majority of both sets.
     pub voters_outgoing: Vec<u64>,
     pub learners: Vec<u64>,
-    /// The error with which a server last failed to open these data. Empty if it succeeded.
+    /// The error from a server's last attempt to open this data. Empty if the attempt succeeded.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub damage: String,
 }
@@ -53,7 +53,7 @@ impl Summary {
             && (founded[0] == founded[1] || founded.contains(&0))
     }
 
-    /// Returns true if a recovery has replaced the cluster of `other` with this cluster. The
+    /// Returns true if this cluster has replaced the cluster of `other` through a recovery. The
     /// cluster with the later recovery time is the newer one. The node agents use the same rule.
     pub fn supersedes(&self, other: &Self) -> bool {
         let is_later = match self.restored_wall_ms.zip(other.restored_wall_ms) {
@@ -63,9 +63,9 @@ impl Summary {
         self.is_related_to(other) && self.cluster_id != other.cluster_id && is_later
     }
 
-    /// Estimates whether this cluster is newer than `other`, when one of the summaries lacks the
-    /// time of its recovery. Comparing revisions alone is not enough, because a restored backup can
-    /// have a lower revision than the cluster that it replaces.
+    /// Estimates whether this cluster is newer than `other`. It is the fallback for when one of the
+    /// summaries has no recovery time. Comparing revisions alone is not enough, because a restored
+    /// backup can have a lower revision than the cluster that it replaces.
     fn seems_later_than(&self, other: &Self) -> bool {
         let other_ms = other
             .changed_wall_ms
@@ -76,18 +76,20 @@ impl Summary {
             || self.revision > other.revision && has_outlived
     }
 
-    /// Returns true if the cluster `current` has replaced these data, so that no server may use
-    /// them. That happens in two ways:
-    /// - a recovery created `current` as the successor of this cluster, or
-    /// - `current` is a new installation that was created after these data last changed.
+    /// Returns true if the cluster `current` has replaced this summary's cluster. No server is then
+    /// allowed to use the old data. A cluster is replaced in two cases:
+    /// - A recovery created `current` as its successor.
+    /// - `current` belongs to a new installation, which was created after the old data last
+    ///   changed.
     pub fn is_replaced_by(&self, current: &Self) -> bool {
         let is_earlier_installation =
             !current.is_related_to(self) && self.changed_wall_ms < current.founded_wall_ms;
         current.supersedes(self) || self.revision > 0 && is_earlier_installation
     }
 
-    /// Returns this summary without the fields that every write to the ledger changes. Two such
-    /// summaries are equal if the cluster, its members and the state of the data are the same.
+    /// Returns a copy of this summary in which the fields that change with every ledger write are
+    /// zero. Two such copies are equal if the cluster, its members and the state of the data are
+    /// the same.
     pub fn without_progress(&self) -> Self {
         Self {
             revision: 0,
@@ -97,11 +99,12 @@ impl Summary {
         }
     }
 
-    /// Returns true if servers that run on these `folders` can elect a leader. That needs both:
-    /// - The folders are a majority of the voters in this summary.
-    /// - At least one folder is a voter, and the folders are a majority, according to the member
-    ///   list that is stored in that folder. This can be false if a disk was restored to an older
-    ///   state.
+    /// Returns true if the raft members whose data is in `folders` can elect a leader. Each folder
+    /// stores its own list of voters. An election needs both of these conditions:
+    /// - The members form a majority of the voters in this summary.
+    /// - At least one member can win according to its own list. That list must name the member as a
+    ///   voter, and the members must form a majority of the list. This condition can fail if a disk
+    ///   was restored to an older state.
     pub fn can_elect(&self, folders: &[&Self]) -> bool {
         let is_present = |id| folders.iter().any(|folder| folder.member_id == id);
         let can_win = |own: &&Self| own.has_voter(own) && own.has_majority(is_present);

@@ -42,9 +42,10 @@ stored! {
         pub changes: Vec<Change> = 9,
         /// The hash of the history up to and including this group.
         pub chain: Chain = 10 => unhashed,
-        /// True if the group's vSwitch rows are hashed and stored without their unchanged address
-        /// reservations, to save space. When such a group is read from the history, those rows list
-        /// only the reservations that changed. Needs cluster version 12.
+        /// True if the group's vSwitch rows omit their unchanged address reservations, to save
+        /// space. This applies both to the stored group and to its hash. So when the group is read
+        /// from the history, the rows list only the reservations that changed. Needs cluster
+        /// version 12.
         pub is_trimmed: bool = 11 => late,
     }
 }

@@ -16,7 +16,8 @@ use std::fmt;
 /// The labels of a Kubernetes object.
 pub type Labels = BTreeMap<String, String>;
 
-/// An object whose labels can be matched against a selector, however it stores them.
+/// An object whose labels can be matched against a selector. The trait hides how the labels are
+/// stored.
 pub trait Labelled: fmt::Debug + Sync {
     /// Returns the value of the label `key`, or `None` if the object does not have that label.
     fn label(&self, key: &str) -> Option<&str>;

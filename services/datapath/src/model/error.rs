@@ -67,8 +67,8 @@ impl Error {
         matches!(self, Self::System { source, .. } if source.raw_os_error() == Some(errno.raw_os_error()))
     }
 
-    /// If this error is the kernel's "not supported", converts it into an error that names
-    /// `feature` as missing. Any other error is returned unchanged.
+    /// Converts a "not supported" error from the kernel into an error that names `feature` as
+    /// missing. Any other error is returned unchanged.
     pub(crate) fn needing(self, feature: KernelFeature) -> Self {
         let codes = [Errno::OPNOTSUPP, Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT];
         if codes.into_iter().any(|code| self.is(code)) {

@@ -2,7 +2,7 @@
 //! feature is listed with its kernel option and module, so that an error can tell the user what to
 //! install.
 
-/// A part of Linux that a kernel can be built without.
+/// An optional part of Linux, which some kernels do not include.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KernelFeature {
     Veth,
@@ -25,7 +25,7 @@ pub enum KernelFeature {
 
 impl KernelFeature {
     /// Returns the feature's description, its kernel option, and the name of its kernel module. The
-    /// last is `None` if the feature cannot be built as a module.
+    /// module name is `None` if the feature cannot be built as a module.
     fn names(self) -> (&'static str, &'static str, Option<&'static str>) {
         match self {
             Self::Veth => ("veth interfaces", "CONFIG_VETH", Some("veth")),

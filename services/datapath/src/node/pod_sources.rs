@@ -22,14 +22,14 @@ pub struct SandboxSources {
     written: Option<PodSources>,
     packets: ManagedTable,
     frames: ManagedTable,
-    /// The source checks for which the kernel rejected the `netdev` table, if it did. We remember
-    /// them so that we do not try to write the same table again.
+    /// The source checks from the last write of the `netdev` table, if the kernel rejected that
+    /// write. We remember them so that we do not try to write the same table again.
     refused: Option<PodSources>,
 }
 
 impl Node {
-    /// Installs the source checks during the ADD of `new`. After a failure the pod starts anyway,
-    /// and the periodic repair retries and reports the error.
+    /// Installs the source address checks during the CNI ADD of the attachment `new`. If that
+    /// fails, the pod starts anyway. The periodic repair then retries, and reports the error.
     pub(super) fn check_sources_of_new_pod(&mut self, new: &Attachment) {
         // Discard what we know about the sandbox, because it may have a new namespace or interface.
         self.pod_sources.remove(&new.request.owner.container_id);
@@ -53,8 +53,8 @@ impl Node {
         self.write_pod_sources()
     }
 
-    /// Writes the source address checks of all sandboxes. After an error in one sandbox, it still
-    /// continues with the others.
+    /// Writes the source address checks of all sandboxes. An error in one sandbox does not stop the
+    /// writes to the others.
     fn write_pod_sources(&mut self) -> Result<(), Error> {
         let mut wanted: BTreeMap<&str, PodSources> = BTreeMap::new();
         let living = self.attachments.values();
@@ -69,9 +69,9 @@ impl Node {
             self.pod_sources
                 .entry(id.clone())
                 .or_insert_with(|| SandboxSources::new(attachment));
-            // Do not check a pod that is known to be privileged or to run a virtual machine. Such a
-            // pod could bypass the checks anyway, and it may need to send from other addresses,
-            // such as a floating IP.
+            // Skip the checks for a pod that is known to be privileged or to run a virtual machine.
+            // Such a pod could bypass the checks anyway. It might also need to send from other
+            // addresses, such as a floating IP.
             let pod = request.policy_pod().unwrap_or_default();
             if self.filters.policies.unconfined(&pod).is_none() {
                 sources.interfaces.push(request.interface());

@@ -29,9 +29,9 @@ const NAT_PRIORITY: i32 = KEEP_SOURCE_PRIORITY - 1;
 /// The priority of the chain that drops packets with the wrong source address (`GUARD_CHAIN`). It
 /// runs after all NAT, and before the connection is counted in the flow records.
 const GUARD_PRIORITY: i32 = 200;
-/// The priority of the chain that rejects a pod's connection if the pod's egress claim has no
-/// address in the connection's IP family. The chain runs after NetworkPolicies and firewalls, so
-/// that a connection which they deny is dropped without an answer.
+/// The priority of the reject chain. If a pod's egress claim has no address in a connection's IP
+/// family, this chain rejects the connection. The chain runs after NetworkPolicies and firewalls,
+/// so a denied connection is still dropped without an answer.
 const REJECT_PRIORITY: i32 = 200;
 /// The IP protocol numbers of ICMP and ICMPv6.
 pub const ICMP: [u8; 2] = [1, 58];
@@ -60,8 +60,8 @@ struct Rules {
     shortcuts: Vec<Rule>,
     /// The rules of [`GUARD_CHAIN`] that accept or drop the packets of pods that a claim selects.
     checks: Vec<Rule>,
-    /// The last rules of [`GUARD_CHAIN`]. They drop packets that were translated to a claim's
-    /// address although the claim does not apply to them.
+    /// The last rules of [`GUARD_CHAIN`]. They drop a packet if NAT gave it the address of a claim
+    /// that does not select the packet.
     strangers: Vec<Rule>,
     rejections: Vec<Rule>,
     /// True if a claim selects a pod in an IP family in which the claim has no address.
@@ -115,9 +115,9 @@ impl EgressNat {
         }
     }
 
-    /// Returns a function that tells whether a tracked connection must end, because a new
-    /// connection would get a different source address or port. `former` lists the addresses of
-    /// claims that were in use earlier.
+    /// Returns a filter that is true for outdated conntrack entries, whose connections must end. An
+    /// entry is outdated if its source address or port is not one that a new connection could get.
+    /// `former` lists the addresses that egress claims had earlier.
     pub(crate) fn outdated_filter(&self, former: &[IpAddr]) -> impl Fn(&Translation) -> bool {
         let covered = Vec::from_iter(self.claims.iter().map(EgressClaim::hosts));
         let allowed = Vec::from_iter(self.claims.iter().map(EgressClaim::allowed_hosts));
@@ -130,13 +130,15 @@ impl EgressNat {
                 former.contains(&seen_as.ip()) && connection.source != seen_as.ip();
             match self.claims_of(connection, &covered).next() {
                 // If this node has no source ports for the claim yet, keep untranslated
-                // connections. Their destination may be a node address that has not been reported
-                // yet, and would then need no translation. Until then, `GUARD_CHAIN` drops their
-                // packets.
+                // connections. The destination might be a node whose address we have not learned
+                // yet, and connections to nodes need no translation. Keeping the connections is
+                // safe, because `GUARD_CHAIN` drops their packets in the meantime.
                 Some(claim) => !fits(claim) && (was_translated || !claim.ports.own.is_empty()),
-                // No claim applies to the connection any more, so end it if it was translated. The
-                // exception is a connection that has had a reply, and whose claim stopped applying
-                // only because the destination is now directly connected.
+                // No claim applies to the connection any more, so end it if it was translated. But
+                // keep the connection if both of these are true:
+                // - It has had a reply.
+                // - Its claim stopped applying only because the destination is now on a network
+                //   that is directly connected to this node.
                 None => {
                     was_translated
                         && !(connection.is_answered
@@ -237,9 +239,9 @@ impl EgressNat {
             } else {
                 rules.shortcuts.push(selection.accept_translated(address));
             }
-            // Drop other packets that NAT has given the claim's address. A packet that had this
-            // source address before NAT is allowed, because only the node's own probes are sent
-            // that way.
+            // Drop any other packet whose source was translated to the claim's address. Allow a
+            // packet that already had this source address before NAT, because only the node's own
+            // probes send such packets.
             rules.strangers.push(Rule::from([
                 Step::family(is_ipv6),
                 Step::source(address.into()),
@@ -262,8 +264,9 @@ impl EgressNat {
             ]);
             rules.lacks_family = true;
         }
-        // Match by the current source as well, because an invalid packet has no conntrack entry and
-        // therefore no original source.
+        // Drop the remaining packets of the selected pods. Look for the pod's address in both the
+        // original source (from conntrack) and the current source. An invalid packet has no
+        // conntrack entry, so only its current source can match.
         let drops =
             [original, source].map(|field| selection.rule(field, &[Step::Count, Step::Drop]));
         rules.checks.extend(drops);

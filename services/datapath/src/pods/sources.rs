@@ -84,11 +84,12 @@ impl SourceCheck<'_> {
                 .any(|request| request.mode != Mode::Overlay)
     }
 
-    /// Returns true if Berth's pods may send only from their own addresses, and so cannot act as
-    /// routers.
+    /// Returns true if Berth's pods are restricted to their own source addresses, and so cannot act
+    /// as routers.
     ///
-    /// That is always the case for pods on ENIs. Their node does not know the VPC's other subnets
-    /// (vSwitches), so it cannot tell whether a foreign source address belongs to another pod.
+    /// Pods on ENIs are always restricted. Their node does not know the VPC's other subnets
+    /// (vSwitches). So the node cannot tell whether a foreign source address belongs to another
+    /// pod.
     fn forbids_routers(&self) -> bool {
         let is_on_eni =
             |request: &&Request| request.mode.eni().is_some() && request.veth().is_some();

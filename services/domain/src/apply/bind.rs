@@ -135,12 +135,12 @@ fn decide_bind(context: &Context, command: &Bind, lending: Lending) -> Decided {
     })
 }
 
-/// Refuses newly chosen addresses if the vSwitch has gained a second IP family, and they include no
-/// address of that family. The leader chose them before it saw the vSwitch change, and must choose
-/// again.
+/// Checks that newly chosen addresses cover both IP families, if the vSwitch has gained a second
+/// family. If the new family is missing, the leader chose the addresses before it saw the vSwitch
+/// change. The command is then refused, and the leader must choose again.
 ///
-/// Addresses that already belong to a claim, or that an agent has already given to the sandbox, are
-/// accepted.
+/// The check does not apply if the addresses already belong to a claim, or if an agent has already
+/// given them to the sandbox.
 fn check_added_family(
     command: &Bind,
     vswitch: &VSwitch,

@@ -22,9 +22,9 @@ pub const ANNOUNCERS_MAX: usize = 3;
 /// The maximum number of destinations of an egress claim. It keeps the row small, because every
 /// change of its announcers stores the whole row twice in the history.
 const DESTINATIONS_MAX: usize = 256;
-/// The longest time for which a drained block of source ports is withheld from other nodes. It can
-/// be short, because the block's conntrack entries have already expired. Another node is also
-/// waiting for the ports.
+/// The longest time that other nodes must wait before they can get a drained block of source ports.
+/// A short wait is safe, because the block's conntrack entries have already expired. A longer wait
+/// would only delay the node that needs the ports.
 const DRAINED_COOLING_MS: u64 = 2_000;
 
 pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
@@ -221,8 +221,8 @@ pub(super) fn check(
         else {
             continue;
         };
-        // Only losing an address counts as a move. The claim may gain an address, because its
-        // vSwitch can get a second IP family.
+        // An egress claim must keep its name and all of its addresses. Gaining an address is
+        // allowed, because the claim's vSwitch can get a second IP family.
         let is_moved = before.as_ref().is_some_and(|row| {
             row.name != after.name || row.addresses.iter().any(|at| !after.addresses.contains(at))
         });

@@ -248,7 +248,7 @@ pub(super) fn claim_state_change(claim: &Arc<Claim>, state: ClaimState) -> Chang
     claim_change(claim, claim_in_state(claim, state))
 }
 
-/// Returns a copy of the claim that is in `state`.
+/// Returns a copy of the claim, with its state set to `state`.
 pub(super) fn claim_in_state(claim: &Claim, state: ClaimState) -> Claim {
     let generation = match &state {
         ClaimState::Bound { generation, .. } => *generation,

@@ -33,7 +33,7 @@ pub(super) fn check_families_complete(
     ))
 }
 
-/// Checks the IP families of addresses that a pod or claim may already have. Unlike
+/// Checks the IP families of addresses that might already belong to a pod or claim. Unlike
 /// [`check_families_complete`], this also accepts a single address that was assigned before the
 /// vSwitch gained its second IP family.
 pub(super) fn check_families_of_existing(

@@ -52,9 +52,9 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     })
 }
 
-/// Returns true if the command adds a second address to the claim instead of moving it. That is the
-/// case if the claim's vSwitch `own` has gained an IP family that the claim lacks, and the command
-/// keeps the claim's vSwitch and address.
+/// Returns true if the command adds a second address to the claim instead of moving the claim.
+/// `own` is the claim's vSwitch. It must have gained an IP family in which the claim has no
+/// address. The command must also keep the claim's vSwitch and existing address.
 fn is_completion(claim: &Claim, own: &VSwitch, command: &MoveClaim) -> bool {
     command.vswitch == own.id
         && own.is_missing_added_family(&claim.addresses)

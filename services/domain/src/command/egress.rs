@@ -22,8 +22,8 @@ stored! {
     pub enum EgressChange {
         /// Sets the claim's settings, and cancels its deletion if that is pending.
         Configure(spec: EgressSpec = 1) = 1 hashed 1,
-        /// Grants the node a block of source ports, which the ledger chooses. From cluster version
-        /// 12 on, the leader uses `Add` instead.
+        /// Grants the node a block of source ports. The ledger chooses the block. Since cluster
+        /// version 12, the leader uses `Add` instead.
         Grant(node: NodeId = 1) = 2 hashed 2,
         /// Requires the node to stop using all its blocks of source ports.
         Revoke(node: NodeId = 1) = 3 hashed 3,
@@ -48,8 +48,8 @@ stored! {
             node: NodeId = 1,
             ports: PortRange = 2,
         } = 7 hashed 7,
-        /// Grants the node these source ports, in addition to those that it has. Each port must
-        /// either be free, or have been assigned to this same node most recently.
+        /// Grants these source ports to the node, which also keeps its existing ports. Each port
+        /// must be free, unless this same node was the last to hold it.
         Add {
             node: NodeId = 1,
             ports: PortRange = 2,

@@ -1,15 +1,17 @@
-//! Leaves a vSwitch's unchanged reservations out of the events that the history stores.
+//! Removes a vSwitch's unchanged address reservations from an event before the event is stored in
+//! the history.
 //!
 //! An event records a vSwitch's row both before and after the change. A vSwitch can have thousands
-//! of reservations, so a history with whole rows would grow with the square of their number.
+//! of reservations. If each new reservation stored all the earlier ones again, the history would
+//! grow quadratically.
 
 use super::EventGroup;
 use crate::row::{Change, VSwitch};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Returns the event group as it is hashed and stored. If `is_trimmed` is set, that form leaves out
-/// the vSwitch reservations that did not change.
+/// Returns the form of the event group that is hashed and stored. If `is_trimmed` is set, that form
+/// omits the vSwitch reservations that did not change.
 pub(super) fn stored_form(group: &EventGroup) -> Cow<'_, EventGroup> {
     if !group.is_trimmed {
         return Cow::Borrowed(group);
@@ -20,7 +22,7 @@ pub(super) fn stored_form(group: &EventGroup) -> Cow<'_, EventGroup> {
     })
 }
 
-/// Removes the reservations that are the same before and after a vSwitch's change.
+/// Returns a copy of `change` whose vSwitch rows list only the reservations that changed.
 pub(crate) fn trim(change: &Change) -> Change {
     let Change::VSwitch {
         id,

@@ -25,8 +25,8 @@ pub(crate) enum Attachment {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Attachments {
     rows: Slab<Attachment>,
-    /// Indexes all rows by container ID. It also serves lookups by the whole key, because a
-    /// container has only a few interfaces.
+    /// Indexes all rows by container ID. A lookup by container ID and interface uses this index
+    /// too. That is fast enough, because a container has only a few interfaces.
     pub(super) by_container: Index,
     pub(super) by_pod: Index,
     pub(super) by_uid: Index,
@@ -113,8 +113,8 @@ impl super::Ledger {
         rows.filter(move |row| row.key.container == *container)
     }
 
-    /// Returns the allocations of the pods with this name in any cluster, in arbitrary order. The
-    /// names match in any letter case.
+    /// Returns the allocations of all pods with this namespace and name, in arbitrary order. The
+    /// search covers all clusters and is case-insensitive.
     pub fn search_pod_allocations(
         &self,
         namespace: &str,
@@ -141,9 +141,9 @@ impl super::Ledger {
             .allocations(self.attachments.by_prefix.slots(prefix))
     }
 
-    /// Returns the allocations of this namespace in any cluster, ordered by their first address.
-    /// The namespace is compared ignoring letter case. `from` is the address, as an integer, at
-    /// which the list starts.
+    /// Returns the allocations in this namespace, ordered by their first address. The search covers
+    /// all clusters and is case-insensitive. The list starts at the address `from`, which is given
+    /// as an integer.
     pub fn search_namespace_allocations(
         &self,
         namespace: &str,

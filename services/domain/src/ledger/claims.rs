@@ -66,8 +66,8 @@ fn release_at(claim: &Claim) -> Option<u64> {
 // === impl Ledger ===
 
 impl Ledger {
-    /// Returns the claims of this namespace in any cluster, in order of ID. The name matches in any
-    /// letter case. The list starts at the ID `from`.
+    /// Returns the claims in this namespace, in order of ID, starting at the ID `from`. The search
+    /// covers all clusters and is case-insensitive.
     pub fn search_namespace_claims(
         &self,
         namespace: &str,
@@ -76,9 +76,10 @@ impl Ledger {
         self.claims.search_namespace(namespace, from)
     }
 
-    /// Returns the claims that may have this name, in any cluster and letter case. For a pod's
-    /// name, the result includes the claims for all of the pod's interfaces. It may also include a
-    /// few unrelated claims, so the caller must compare the names.
+    /// Returns candidates for a search by claim name. The search covers all clusters and is
+    /// case-insensitive. For a pod's name, the result includes the claims for all of the pod's
+    /// interfaces. It can also include a few unrelated claims, so the caller must compare the
+    /// names.
     pub fn search_claims(
         &self,
         namespace: &str,

@@ -34,7 +34,7 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
 
 /// Hashes a sequence of names. Names that differ only in letter case get the same hash.
 pub(super) fn hash_ignoring_case(parts: &[&[u8]]) -> u64 {
-    // An ASCII capital differs from its small letter only in this bit.
+    // In ASCII, an uppercase letter and its lowercase form differ only in this bit.
     hash_with_bits_set::<0x20>(parts)
 }
 

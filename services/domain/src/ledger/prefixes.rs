@@ -27,9 +27,9 @@ impl Prefixes {
         }
     }
 
-    /// Returns the storage slots of the rows whose name, or the name of an owning workload, begins
-    /// with `prefix`. Only the first `PREFIX_BYTES` bytes are compared, so other rows may be
-    /// included. A slot may be repeated.
+    /// Returns the storage slots of the rows that match `prefix`. A row matches if its own name or
+    /// its workload's name begins with `prefix`. Only the first `PREFIX_BYTES` bytes are compared,
+    /// so the result can include other rows. It can also contain duplicates.
     pub(super) fn slots(&self, prefix: &str) -> impl Iterator<Item = u32> {
         let last = key(prefix, u8::MAX);
         let entries = self.0.from(key(prefix, 0));

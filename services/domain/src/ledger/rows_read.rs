@@ -1,7 +1,7 @@
 //! Counts the rows that are read from the ledger's collections, so that a test can tell what a
 //! query costs without measuring time.
 //!
-//! Only debug builds count. The count never affects the ledger's state or decisions.
+//! Rows are counted only in debug builds. The count never affects the ledger's state or decisions.
 
 use std::cell::Cell;
 

@@ -1,5 +1,5 @@
-//! Decides whether an event is stored without a vSwitch's unchanged reservations, and adds them
-//! again when such an event is replayed.
+//! Decides whether a stored event can omit a vSwitch's unchanged address reservations. Also
+//! restores the omitted reservations when such an event is replayed.
 
 use super::Ledger;
 use crate::event::trim;
@@ -7,9 +7,9 @@ use crate::row::Change;
 use crate::version::V12;
 use std::sync::Arc;
 
-/// Returns true if these changes can be stored without their unchanged vSwitch reservations. That
-/// must make them smaller, and a replay must be able to restore them exactly. `ledger` must not
-/// contain the changes yet.
+/// Returns true if these changes can be stored without their unchanged vSwitch reservations.
+/// Omitting the reservations must save space, and a replay must be able to restore the changes
+/// exactly. `ledger` must not contain the changes yet.
 pub(super) fn can_trim(ledger: &Ledger, changes: &[Change]) -> bool {
     let is_vswitch = |change: &&Change| matches!(change, Change::VSwitch { .. });
     let mut is_smaller = false;
@@ -23,8 +23,8 @@ pub(super) fn can_trim(ledger: &Ledger, changes: &[Change]) -> bool {
     is_smaller && ledger.version() >= V12
 }
 
-/// Reverses [`trim`] by adding the unchanged reservations back to a change's vSwitch rows. They are
-/// taken from `ledger`, which must not contain the change yet.
+/// Reverses [`trim`] by adding the unchanged reservations back to a change's vSwitch rows. The
+/// reservations are read from `ledger`, which must not contain the change yet.
 pub(super) fn restore(ledger: &Ledger, change: &Change) -> Change {
     let Change::VSwitch {
         id,

@@ -141,8 +141,9 @@ impl VSwitch {
         self.notes.as_ref()?.added_family
     }
 
-    /// Returns true if `addresses` has one address of the vSwitch's original IP family, and none of
-    /// the family that was added later. Pods and claims from before that change have such a list.
+    /// Returns true if the vSwitch has gained a second IP family, but `addresses` holds only one
+    /// address of the original family. This is normal for pods and claims that were created before
+    /// the second family was added.
     pub fn is_missing_added_family(&self, addresses: &[IpAddr]) -> bool {
         matches!((self.added_family(), addresses), (Some(added), [only]) if Family::of(*only) != added)
     }

@@ -55,7 +55,8 @@ macro_rules! kinds {
                     /// Whether the node's report is outstanding after the change.
                     after: bool = 3,
                 } = 11 hashed 10,
-                /// A change of an egress claim that concerns only some of its port blocks.
+                /// A change to some of an egress claim's port blocks. The rest of the claim is not
+                /// stored.
                 PortBlocks(change: Arc<BlocksChange>) = 594 hashed 194,
                 $($(#[$doc])* $kind {
                     $(

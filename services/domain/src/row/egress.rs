@@ -14,7 +14,7 @@ use ipnet::IpNet;
 const FIRST_PORT: u32 = 1_024;
 /// The number of source ports that can be divided into blocks for the nodes.
 pub const EGRESS_PORTS: u32 = (1 << 16) - FIRST_PORT;
-/// The default number of an egress claim's source ports that a node is granted at first.
+/// The default size of the first block of source ports that a node gets from an egress claim.
 pub const PORTS_PER_NODE: u32 = 2_016;
 /// The smallest allowed block of source ports. Nodes derive a routing table number by dividing a
 /// block's first port by this value.
@@ -52,8 +52,8 @@ stored! {
         /// The destinations for which the address is used, sorted. If empty, it is used for all
         /// destinations outside the cluster.
         pub destinations: Vec<IpNet> = 2,
-        /// The number of source ports that a node is granted at first, as long as the claim has
-        /// plenty of free ports.
+        /// The size of the first block of source ports that a node gets. The block can be smaller
+        /// if the claim is short of free ports.
         pub ports_per_node: u32 = 3,
         /// The destinations for which the address is never used, sorted. Needs cluster version 12.
         pub except: Vec<IpNet> = 4 => late,
@@ -121,7 +121,7 @@ impl Egress {
         ranges.find(|range| !taken.iter().any(|block| block.ports.overlaps(*range)))
     }
 
-    /// Returns the ranges of ports that any node could be granted at `now_ms`, in ascending order.
+    /// Returns the port ranges that are free for any node at `now_ms`, in ascending order.
     pub fn free_ranges(&self, now_ms: u64) -> Vec<PortRange> {
         let mut free = Vec::new();
         let mut next = FIRST_PORT;

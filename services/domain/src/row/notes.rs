@@ -197,7 +197,7 @@ impl VSwitch {
             .filter(|reservation| reservation.range.contains(address))
     }
 
-    /// Returns the reservations that `other` does not have, or has with different details.
+    /// Returns this vSwitch's reservations that are missing or different in `other`.
     pub fn reservations_missing_from<'a>(
         &'a self,
         other: &'a Self,
@@ -206,8 +206,8 @@ impl VSwitch {
         self.reservations().iter().filter(is_missing)
     }
 
-    /// Returns a copy of the vSwitch that has these reservations instead of its own. They must be
-    /// sorted.
+    /// Returns a copy of the vSwitch, with its reservations replaced by `reservations`. The list
+    /// must be sorted.
     pub fn with_only_reservations(&self, reservations: Vec<Reservation>) -> Self {
         let mut excluded = self.exclusions();
         excluded.extend(reservations.iter().map(|reservation| reservation.range));

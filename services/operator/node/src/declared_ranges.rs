@@ -1,7 +1,9 @@
-//! Finds the pod ranges with which the cluster was set up, such as kubeadm's `--pod-network-cidr`.
+//! Finds the pod CIDRs that were configured when the cluster was set up, such as kubeadm's
+//! `--pod-network-cidr`.
 //!
-//! No Kubernetes API returns them. But kube-controller-manager and kube-proxy are started with
-//! them, whether they run as pods or as services of the node.
+//! No Kubernetes API returns these CIDRs. But they are passed to kube-controller-manager and
+//! kube-proxy at startup, so we read them from those processes. This works whether the programs run
+//! as pods or as services on the node.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -65,19 +65,21 @@ pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
     })
 }
 
-/// Returns true if the folder of Berth's `file` also has another pod network's configuration.
+/// Returns true if another pod network has a CNI configuration in the same folder as Berth's
+/// `file`.
 pub fn has_other_network(file: &Path) -> bool {
     let all = configurations(file.parent().unwrap_or(file));
     all.iter()
         .any(|other| other != file && conflist::is_cluster_network(&read_json(other)))
 }
 
-/// Returns true if another pod network's CNI configuration sorts before Berth's `file`, and Berth
-/// may rename its file to sort first.
+/// Returns true if Berth should rename its `file` so that it sorts first. That is the case if
+/// exactly one other pod network has a CNI configuration, and that configuration sorts before
+/// `file`.
 ///
-/// Returns false if there are several other configurations, because the first one may then wrap the
-/// next, as those of Multus and Istio do. It also returns false for Multus alone, and for Cilium,
-/// where the user must decide.
+/// If there are several other configurations, the first might wrap the next, as Multus and Istio
+/// do. So the result is then false. It is also false if the only other network is Multus or Cilium,
+/// because the user must decide in those cases.
 pub fn sorts_before(file: &Path) -> bool {
     let mut others = configurations(file.parent().unwrap_or(file));
     others.retain(|other| !uses_berth(other) && conflist::is_cluster_network(&read_json(other)));

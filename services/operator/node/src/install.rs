@@ -24,9 +24,9 @@ const CLUSTER_FILE: &str = "berth-cni.cluster";
 /// The name of the loopback plugin, which containerd runs for every pod. berth-cni can act as this
 /// plugin if it is missing.
 const LOOPBACK: &str = "loopback";
-/// The default file name of Berth's CNI configuration. The runtime uses the file that sorts first.
-/// So Berth uses `EARLIER_FILE` instead if another pod network's file, such as minikube's
-/// `1-k8s.conflist`, sorts before this name.
+/// The default file name of Berth's CNI configuration. The container runtime uses the file that
+/// sorts first. If another pod network's file sorts before this name, Berth uses `EARLIER_FILE`
+/// instead. An example is minikube's `1-k8s.conflist`.
 const DEFAULT_FILE: &str = "10-berth.conflist";
 const EARLIER_FILE: &str = "00-berth.conflist";
 /// The timeout of a status request to the agent.

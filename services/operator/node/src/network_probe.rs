@@ -33,8 +33,8 @@ const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
 /// kubelet divides 12 kB among the termination messages of a pod's containers, so this limit works
 /// for pods with up to eight containers.
 const REPORT_BYTES: usize = 1_500;
-/// The number of bytes that the list of used address ranges may always take in the report, even if
-/// the rest of the report is unusually long.
+/// The minimum number of bytes that the report reserves for the list of used address ranges. The
+/// list gets this much space even if the rest of the report is unusually long.
 const RANGES_BYTES_MIN: usize = 600;
 
 /// One node's report about its existing pod network, routes and tunnel ports.
@@ -59,7 +59,7 @@ pub struct Survey {
     /// the peers of its connections. If the list is too long, nearby ranges are merged, and some
     /// public ranges may be left out.
     pub routes: Vec<String>,
-    /// The pod ranges with which Kubernetes' own programs on this node were started.
+    /// The pod CIDRs that were passed to kube-controller-manager and kube-proxy on this node.
     pub declared_ranges: Vec<String>,
     /// The UDP ports in [`PORTS`] that are already bound on this node.
     pub ports: Vec<u16>,

@@ -1,13 +1,15 @@
 //! Removes Berth from a node. This module has two jobs:
-//! - If the agents' DaemonSet is deleted without the uninstall hooks, it removes Berth's CNI
-//!   configuration, so that new pods use the node's other pod network.
-//! - In a full removal, it deletes Berth's folders.
+//! - If the agents' DaemonSet is deleted without the uninstall hooks, the module removes Berth's
+//!   CNI configuration. New pods then use the node's other pod network.
+//! - When Berth is removed completely, the module deletes Berth's folders.
 //!
-//! The first job needs two containers of the agent's pod. The container `node` has a Kubernetes
-//! token, so it can find out whether the DaemonSet was deleted. The container `install` can change
-//! the node's files. `node` locks a file for as long as it runs, and writes its result (the
-//! verdict) there before it exits. When `install` is stopped, it waits for that lock and reads the
-//! verdict. If there is no verdict, the CNI configuration stays.
+//! The first job needs two containers of the agent's pod. The `node` container has a Kubernetes
+//! token, so it can find out whether the DaemonSet was deleted. The `install` container can change
+//! the host's files.
+//!
+//! The `node` container holds a lock on a shared file while it runs. Before exiting, it writes its
+//! result (the verdict) to that file. When the `install` container is told to stop, it waits for
+//! the lock and then reads the verdict. If there is no verdict, the CNI configuration stays.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -21,8 +23,8 @@ use tracing::{info, warn};
 use crate::{Node, PLUGIN, files, folders};
 
 const DELETED: &str = "deleted";
-/// The name of a marker file in the agent's state folder. It is created when Berth is cleaned up
-/// from the node, and deleted when an agent starts.
+/// The name of a marker file in the agent's state folder. The file is created when Berth's clean-up
+/// runs on the node, and is deleted when an agent starts.
 const CLEANING_UP: &str = "cleaning-up";
 /// A file that every agent creates in its folder.
 const AGENTS_LOCK: &str = "lock";
@@ -60,9 +62,9 @@ async fn lock(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Empties the file in which an earlier pod may have recorded that the DaemonSet was deleted. The
-/// container `install` calls this when it starts, because this pod's container `node`, which also
-/// empties the file, may never start.
+/// Empties the verdict file, where an earlier pod might have recorded that the DaemonSet was
+/// deleted. The `install` container calls this function at startup. The `node` container empties
+/// the file too, but that container might never start.
 pub fn discard_verdict(node: &Node) {
     // If the file does not exist, there is nothing to discard.
     if let Ok(file) = File::options().write(true).open(verdict_path(node))
@@ -101,9 +103,9 @@ async fn hand_back(verdict: &Path, installed: impl Iterator<Item = &Path>) {
 /// Deletes each folder with its contents, and then the agent's `state_dir`. A folder that is a
 /// mount point is only emptied.
 ///
-/// Nothing is deleted unless the node has been cleaned up, and no agent has started since. An
-/// interrupted removal can leave a pod behind that calls this later, and that pod must not delete
-/// the data of a new install.
+/// The folders are deleted only if the node has been cleaned up and no agent has started since
+/// then. This protects the data of a new installation. An interrupted removal can leave a pod
+/// behind, and that pod could call this function after Berth was installed again.
 pub fn delete_folders(folders: &[PathBuf], state_dir: &Path) -> io::Result<()> {
     if !state_dir.join(CLEANING_UP).exists() {
         return if state_dir.join(AGENTS_LOCK).exists() {

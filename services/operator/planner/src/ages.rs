@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::data::Inventory;
 use crate::facts::{Facts, Lock, Server};
 
-/// Remembers since when each observed state has lasted.
+/// Remembers when each observed state began.
 #[derive(Default)]
 pub struct Ages {
     /// Maps the hash of a state to the time at which it was first observed.

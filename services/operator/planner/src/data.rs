@@ -14,12 +14,12 @@ pub struct Data<'a> {
     pub node: &'a str,
     /// The folder's name. Empty if another StorageClass provides the volume.
     pub folder: &'a str,
-    /// The description of the data's cluster, revision and raft members. `None` if the data have
-    /// never been opened by Berth 0.8.0 or later.
+    /// Describes the cluster, revision and raft members that the data belongs to. `None` if Berth
+    /// 0.8.0 or later has never opened the data.
     pub summary: Option<&'a Summary>,
-    /// The server whose PVC is bound to these data, if there is one.
+    /// The server whose PVC is bound to this folder or volume, if there is one.
     pub server: Option<&'a Server>,
-    /// The error with which a server last failed to open the data.
+    /// The error from a server's last attempt to open the data, if that attempt failed.
     pub damage: Option<&'a str>,
 }
 
@@ -54,7 +54,8 @@ impl<'a> Inventory<'a> {
         );
         known.retain(|own| installation.is_some_and(|reference| reference.is_related_to(own)));
         let newest = latest(known.iter().copied());
-        // The copy has no members, so prefer a summary of the same cluster that has some.
+        // The ledger's backup copy in Kubernetes lists no raft members. So prefer a summary of the
+        // same cluster that does list them.
         let is_same = |own: &&Summary| newest.is_some_and(|new| new.cluster_id == own.cluster_id);
         let with_members = known.iter().copied().filter(|own| !own.voters.is_empty());
         Self {
@@ -74,13 +75,13 @@ impl<'a> Inventory<'a> {
         self.newest.is_some_and(|new| summary.is_replaced_by(new))
     }
 
-    /// Returns an identifier for the ledger in `data` if the servers do not use that ledger, but an
-    /// administrator may want to keep it.
+    /// Checks whether `data` holds an unused ledger that an administrator might want to keep. If
+    /// so, returns an identifier for that ledger.
     ///
-    /// Before a cluster has been created, that applies to all data that no server has. Afterwards
-    /// it applies to:
-    /// - a ledger from an earlier installation, and
-    /// - a ledger that is newer than the current cluster, but was ignored because its node is not
+    /// Before the raft cluster is created, this covers all data that is not bound to a server.
+    /// Afterwards, it covers two kinds of ledger:
+    /// - A ledger from an earlier installation.
+    /// - A ledger that is newer than the current cluster, but was ignored because its node is not
     ///   allowed to run servers.
     pub fn other_ledger(&self, data: &Data) -> Option<String> {
         let Some(own) = data.summary else {
@@ -98,9 +99,11 @@ impl<'a> Inventory<'a> {
         is_other.then(|| ledger_id(own))
     }
 
-    /// Returns the unused ledgers that an administrator has yet to adopt or dismiss, each as an
-    /// identifier and a description. A PersistentVolume of an earlier server may contain such a
-    /// ledger, so it is listed too, until its node has reported what it contains.
+    /// Returns the unused ledgers that an administrator still has to adopt or dismiss. Each entry
+    /// is an identifier and a description.
+    ///
+    /// A PersistentVolume that is left over from an earlier server might contain such a ledger. So
+    /// the volume is listed too, until its node has reported the volume's contents.
     pub fn undecided(&self) -> Vec<(String, String)> {
         let facts = self.facts;
         let mut all = Vec::new();
@@ -131,8 +134,8 @@ impl<'a> Inventory<'a> {
     }
 }
 
-/// Returns the data on one node. A server that runs there is more up to date than the node's
-/// report, so its description is preferred.
+/// Returns the server data that is stored on one node. Both the node and a server that runs there
+/// can describe the data. The server's description is more recent, so it is preferred.
 fn data_on<'a>(facts: &'a Facts, name: &'a str, node: &'a Node) -> Vec<Data<'a>> {
     let here = || facts.servers.iter().filter(|own| own.node() == Some(name));
     let describe = |folder: &'a str, summary: Option<&'a Summary>| Data {
@@ -152,8 +155,8 @@ fn data_on<'a>(facts: &'a Facts, name: &'a str, node: &'a Node) -> Vec<Data<'a>>
         return listed(node.report.as_ref().map_or(&[], |report| &report.folders));
     };
     let mut all = listed(&disk.others);
-    // Data on a read-only disk also fail to open. Do not report them as damaged, because the
-    // problem is with the node and not with the data.
+    // A server also fails to open data on a read-only disk. Do not report that data as damaged,
+    // because the problem is with the node.
     let is_read_only = node.report.as_ref().is_some_and(|own| own.is_read_only);
     if disk.state != State::Empty {
         let mut own = describe(server.folder(), disk.own.summary.as_ref());
@@ -175,7 +178,7 @@ pub(crate) fn has_reported(facts: &Facts, name: &str) -> bool {
 }
 
 impl<'a> Data<'a> {
-    /// Returns the placement that makes `server` run on these data.
+    /// Returns the placement that gives this node and folder to `server`.
     pub(crate) fn placement(&self, server: &'a Server) -> Placement<'a> {
         Placement {
             server,

@@ -10,8 +10,8 @@ use crate::record::{Order, Record};
 #[derive(Debug, Default)]
 pub struct Decision {
     pub step: Option<Step>,
-    /// Explains what is wrong with the servers. It is always set while they have no raft leader, so
-    /// that an administrator can always see what the operator is waiting for.
+    /// Explains what is wrong with the servers. While the servers have no raft leader, this field
+    /// is always set, so that an administrator can see what the operator is waiting for.
     pub finding: Option<Finding>,
     /// True if the finding means that new pods get no addresses.
     pub is_outage: bool,
@@ -25,8 +25,8 @@ pub struct Decision {
 pub enum Step {
     /// Stores the last known state of the raft cluster in Kubernetes.
     Record(Box<Record>),
-    /// Creates the ConfigMap `berth-cluster`. Once it exists, a server without data no longer
-    /// creates a new raft cluster.
+    /// Creates the ConfigMap `berth-cluster`. After that, a server that starts without data no
+    /// longer creates a new raft cluster.
     Begin,
     /// Sets the labels and annotations of a server's pod.
     Mark {
@@ -61,10 +61,10 @@ pub enum Step {
         server: String,
         member_id: u64,
     },
-    /// Checks whether the machines of servers whose Node objects were deleted are still running.
+    /// For each server whose Node object was deleted, checks whether the machine is still running.
     Probe,
     /// Takes the rebuild lock, and stores the order that tells a server to rebuild the raft
-    /// cluster. `notes` describes any newer data that exist, but that the rebuild cannot use.
+    /// cluster. If newer data exists but the rebuild cannot use it, `notes` describes that data.
     Rebuild {
         order: Order,
         notes: Vec<String>,
@@ -95,17 +95,17 @@ pub struct Marks {
 /// Decides which disruption budget applies to a server's pod.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Eviction {
-    /// The pod may be evicted while the other servers are ready.
+    /// Evicting the pod is allowed only while the other servers are ready.
     #[default]
     OneAtATime,
-    /// The cluster has no redundancy to protect, so the pod may always be evicted.
+    /// Evicting the pod is always allowed, because the cluster has no redundancy to protect.
     Free,
-    /// The pod may not be evicted until another server has replaced it as a raft voter.
+    /// Evicting the pod is forbidden until another server has replaced it as a raft voter.
     Held,
 }
 
 impl Order {
-    /// Returns the order in the form in which a server reads it from its bootstrap file.
+    /// Formats the order as the text of a server's bootstrap file.
     pub(crate) fn text(&self) -> String {
         let order = RebuildOrder {
             cluster: self.cluster.clone(),

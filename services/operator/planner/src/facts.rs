@@ -26,8 +26,8 @@ pub struct Facts {
     /// The answer of the raft leader, or `None` if no leader has answered.
     pub leader: Option<Leader>,
     pub record: Record,
-    /// True if the ConfigMap `berth-cluster` exists. Once it does, a server without data no longer
-    /// creates a new raft cluster.
+    /// True if the ConfigMap `berth-cluster` exists. In that case, a server that starts without
+    /// data does not create a new raft cluster.
     pub has_begun: bool,
     pub copy: Option<LedgerCopy>,
     pub lock: Lock,
@@ -37,17 +37,21 @@ pub struct Facts {
     /// The identifiers of leftover ledgers and volumes that an administrator has already decided to
     /// adopt or to dismiss.
     pub decided: BTreeSet<String>,
-    /// The machines that still run although their Nodes were deleted. `None` until
-    /// [`crate::Step::Probe`] has been carried out, and again when that result is too old.
+    /// The machines that are still running although their Node objects were deleted.
+    /// [`crate::Step::Probe`] finds them. `None` if there has been no probe, or if its result is
+    /// too old.
     pub running_machines: Option<Vec<String>>,
-    /// The time since a raft leader appeared or disappeared, the leader's voters changed, or the
-    /// rebuild lock changed.
+    /// The time since the latest of these events:
+    /// - A raft leader appeared or disappeared.
+    /// - The set of voters changed while there was a leader.
+    /// - The rebuild lock changed.
     pub cluster_age: Duration,
-    /// The time since the rebuild lock last changed. It also restarts when the first server becomes
-    /// ready, or when the last one stops being ready.
+    /// The time since the rebuild lock last changed. The age is also reset when the number of ready
+    /// servers rises from zero or falls to zero.
     pub lock_age: Duration,
-    /// How long the cluster has had no leader. It restarts when server data appear, disappear or
-    /// become damaged, and when a server's node is deleted, stops reporting or returns.
+    /// How long the cluster has had no leader. The age is reset when a server's data appears,
+    /// disappears or becomes damaged. It is also reset when a server's node is deleted, stops
+    /// reporting or comes back.
     pub loss_age: Duration,
 }
 
@@ -56,11 +60,13 @@ pub struct Facts {
 pub struct Settings {
     /// The Helm value `replicas`.
     pub wanted: usize,
-    /// The StatefulSet's present number of replicas.
+    /// The StatefulSet's current number of replicas.
     pub size: usize,
-    /// True if the operator sets the StatefulSet's number of replicas, instead of the Helm chart.
+    /// True if the operator sets the StatefulSet's number of replicas. False if the Helm chart sets
+    /// it.
     pub follows_nodes: bool,
-    /// The leader promotes raft learners only if the cluster then has at least this many voters.
+    /// The leader promotes raft learners only if the promotion results in at least this many
+    /// voters.
     pub min_voters: usize,
     /// True if the volumes are folders that the operator provisions. Deleting a PVC then deletes no
     /// data, and any folder can be given to any server.
@@ -90,8 +96,8 @@ pub struct Report {
     pub folders: Vec<Folder>,
     /// True if the file system for the servers' folders is mounted read-only.
     pub is_read_only: bool,
-    /// The node's saved copy of the operator's record of the raft cluster. It is set only if it is
-    /// newer than the record in Kubernetes, for example after etcd was restored.
+    /// The node's saved copy of the operator's record of the raft cluster. The field is set only if
+    /// this copy is newer than the record in Kubernetes, for example after an etcd restore.
     pub memory: Option<Record>,
     /// True if the node's agent reaches a leader, although the operator does not.
     pub has_leader: bool,
@@ -120,7 +126,7 @@ pub struct Pod {
     pub is_ready: bool,
     /// Kubernetes' explanation of why the server's process is not running, or `None` if it runs.
     pub failure: Option<String>,
-    /// True if the kubelet has tried to start the process, and that has failed.
+    /// True if the kubelet has tried to start the server's process and failed.
     pub has_failed: bool,
     /// True if the pod was created from an earlier template of the StatefulSet.
     pub is_outdated: bool,
@@ -140,17 +146,17 @@ pub struct Claim {
     pub volume: Option<Volume>,
 }
 
-/// The PersistentVolume that a PVC names.
+/// The PersistentVolume that a PVC refers to.
 #[derive(Clone, Debug, Default)]
 pub struct Volume {
     pub name: String,
-    /// The only node that can use the volume. That Node may no longer exist. `None` for a network
-    /// disk.
+    /// The only node that can use the volume. The Node object might have been deleted since. `None`
+    /// for a network disk.
     pub node: Option<String>,
     /// The name of the volume's folder. Empty unless the operator provisioned the volume.
     pub folder: String,
-    /// True if the volume is missing or belongs to another PVC, as after the restore of a
-    /// namespace. Kubernetes never binds the PVC in that state.
+    /// True if the volume is missing or belongs to another PVC. This can happen after a namespace
+    /// is restored from a backup. Kubernetes never binds the PVC in that state.
     pub is_unbindable: bool,
     pub is_missing: bool,
 }
@@ -171,9 +177,11 @@ pub struct Operators {
     /// True if one of the operator's pods has no node. It was probably evicted, which suggests that
     /// cordoned nodes are also being drained.
     pub is_evicted: bool,
-    /// True if the operators may have a PodDisruptionBudget. That needs a second operator pod, and
-    /// operators must be allowed on every node that has a server. Otherwise the budget could block
-    /// a node drain forever.
+    /// True if it is safe to give the operator pods a PodDisruptionBudget. There must be a second
+    /// operator pod, and operator pods must be allowed on every node that has a server. Otherwise
+    /// the budget could block a node drain forever.
+    ///
+    /// False if the user has created their own budget, which the operator leaves alone.
     pub may_have_budget: bool,
     pub has_budget: bool,
 }
@@ -183,8 +191,8 @@ pub struct Leader {
     pub cluster_id: String,
     pub member_id: u64,
     /// The raft members. A server that has lost its data joins again as a new member, so two
-    /// members can have the same name for a while. A member has no name if it was listed when the
-    /// cluster was created, but has never started.
+    /// members can have the same name for a while. A member that was listed at the cluster's
+    /// creation has no name until it first starts.
     pub members: Vec<Member>,
     /// True while a change of the membership is in progress.
     pub is_changing: bool,
@@ -216,7 +224,8 @@ pub struct Recovery {
 #[derive(Clone, Debug, Default)]
 pub struct LedgerCopy {
     pub summary: Summary,
-    /// The reason why only an administrator may rebuild from this copy, if there is one.
+    /// If set, the operator must not rebuild from this copy automatically, and the text says why.
+    /// An administrator can still rebuild from the copy.
     pub objection: Option<String>,
 }
 
@@ -226,8 +235,9 @@ pub enum Lock {
     #[default]
     Free,
     Operator(Order),
-    /// An administrator is rebuilding the cluster with berthctl, which holds the lock or has
-    /// recorded its progress. The string is the recorded progress, or empty if there is none.
+    /// An administrator is rebuilding the cluster with berthctl. Either berthctl holds the lock, or
+    /// it has recorded the progress of the rebuild. The string is that progress, or empty if none
+    /// was recorded.
     Person(String),
 }
 
@@ -257,7 +267,8 @@ impl Server {
         self.pod.as_ref()?.node.as_deref()
     }
 
-    /// Returns the node that has the server's volume, or else the node that has its pod.
+    /// Returns the node that holds the server's volume. If there is no such node, returns the node
+    /// of the server's pod.
     pub fn node(&self) -> Option<&str> {
         let volume_node = self.volume().and_then(|volume| volume.node.as_deref());
         volume_node.or(self.pod_node())
@@ -293,8 +304,8 @@ impl Server {
     }
 }
 
-/// Returns the identifier under which an administrator's decision to adopt or dismiss a ledger is
-/// stored.
+/// Returns the identifier of a ledger. An administrator's decision to adopt or dismiss the ledger
+/// is stored under this identifier.
 pub fn ledger_id(summary: &Summary) -> String {
     format!("{}/{}", summary.cluster_id, summary.founded_wall_ms)
 }
@@ -304,9 +315,9 @@ impl Facts {
         self.decided.contains(&ledger_id(summary))
     }
 
-    /// Returns true if we trust this node when it reports a newer raft cluster. Such a report can
-    /// stop the current servers. So a node that `server.nodeSelector` or the affinity excludes is
-    /// trusted only while there is no leader and no ready server.
+    /// Returns true if we trust this node's reports of a newer raft cluster. Such a report can stop
+    /// the current servers, so we normally trust only nodes that `server.nodeSelector` and the
+    /// affinity allow. If there is no leader and no ready server, we trust every node.
     pub(crate) fn is_believed(&self, node: &Node) -> bool {
         node.is_selected() || self.leader.is_none() && !self.servers.iter().any(Server::is_ready)
     }
@@ -319,7 +330,7 @@ impl Facts {
         self.nodes.get(server.node()?)
     }
 
-    /// Returns the servers that the StatefulSet runs at its present size.
+    /// Returns the servers that the StatefulSet runs with its current number of replicas.
     pub(crate) fn active_servers(&self) -> impl Iterator<Item = &Server> + Clone {
         self.servers.iter().take(self.settings.size)
     }
@@ -338,9 +349,9 @@ impl Facts {
         server.pod_node().filter(is_silent)
     }
 
-    /// Returns the rebuild order that a server has to carry out now, if any. An order is pending
-    /// only after the operator's record has been updated to name the new cluster, and until that
-    /// cluster has voters.
+    /// Returns the rebuild order that a server has to carry out now, if any. An order becomes
+    /// pending when the operator's record names the new cluster. The order stops being pending when
+    /// that cluster has voters.
     pub(crate) fn pending_order(&self) -> Option<&Order> {
         let recorded = self
             .record

@@ -19,8 +19,8 @@ pub struct Selection {
     /// The destinations that the claim's spec allows. It is `None` if the spec allows all
     /// destinations.
     allowed: Option<Set>,
-    /// The destinations that the spec allows, but for which the claim is not used because they are
-    /// directly connected to this node.
+    /// The allowed destinations that are directly connected to this node. New connections to these
+    /// destinations do not use the claim.
     connected: Option<Set>,
 }
 
@@ -45,8 +45,8 @@ impl Selection {
         })
     }
 
-    /// Builds a rule that applies `then` to the claim's connections. `source` is the field in which
-    /// to look for a selected pod's address.
+    /// Builds a rule that matches the claim's connections, and then runs the steps in `then`. The
+    /// rule looks for a selected pod's address in the field `source`.
     pub fn rule(&self, source: Field, then: &[Step]) -> Rule {
         let mut steps = vec![Step::family(self.is_ipv6)];
         steps.extend(self.is_allowed(source));
@@ -90,7 +90,8 @@ pub fn node_set(nodes: &BTreeSet<IpAddr>, is_ipv6: bool) -> Set {
     Set::of_addresses(NODES[usize::from(is_ipv6)], is_ipv6, nodes)
 }
 
-/// Builds the rule that accepts the packets to any node. Its table must contain [`node_set`].
+/// Builds the rule that accepts packets whose destination is a node. The table that holds the rule
+/// must also contain [`node_set`].
 pub fn accept_to_node(is_ipv6: bool) -> Rule {
     let is_to_node = Field::Destination { is_ipv6 }.is_in(NODES[usize::from(is_ipv6)]);
     Rule::from([Step::family(is_ipv6), is_to_node, Step::Accept])

@@ -1,9 +1,9 @@
-//! Builds the chain that gives a new connection an egress claim's address and one of this node's
-//! source ports. This module does no I/O.
+//! Builds the source NAT chain of an egress claim. The chain gives each new connection the claim's
+//! address and one of this node's source ports. This module does no I/O.
 //!
-//! A NAT rule takes a single range of ports, and the kernel drops a connection for which that range
-//! has no free port. So a node with several ranges has a rule for each, and spreads its connections
-//! over them in proportion to their free ports.
+//! A NAT rule takes a single range of ports. If that range has no free port, the kernel drops the
+//! connection. So a node with several ranges has one rule per range. Ranges with more free ports
+//! get proportionally more connections.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -18,16 +18,17 @@ const CHAIN_SUFFIX: &str = "_translate";
 /// The maximum number of port ranges that are used for new connections. Each range needs its own
 /// rules, so this limits how many rules a new connection must pass.
 const RANGES_MAX: usize = 32;
-/// We try to preserve a connection's source port only if the port range that contains it is at
-/// least this many eighths free.
+/// How much of a port range must be free, in eighths, before we try to preserve source ports in
+/// that range. For example, 3 means that at least 3/8 of the range must be free.
 const KEEPS_PORT_FROM_EIGHTHS: u8 = 3;
 const SOURCE_PORT: Field = Field::Transport {
     offset: 0,
     bytes: 2,
 };
-/// The low byte of the source port, which decides from which port range a connection gets its new
-/// port. Unlike a random number, it selects the same range for all connections of one UDP socket,
-/// so the kernel can give them the same port. NAT traversal protocols depend on that.
+/// The low byte of a connection's original source port. We use this byte to choose the port range
+/// for the connection. Unlike a random number, the byte is the same for all connections of one UDP
+/// socket. They all use the same range, so the kernel can give them the same port. NAT traversal
+/// protocols depend on that.
 const SOURCE_PORT_LOW_BYTE: Field = Field::Transport {
     offset: 1,
     bytes: 1,
@@ -51,8 +52,8 @@ pub fn is_translation(chain: &Chain) -> bool {
 pub fn chain(claim: &EgressClaim, prefix: &str, is_ipv6: bool) -> Chain {
     let mut ranges = Vec::from_iter(&claim.ports.open);
     // A port range's share of the new connections is proportional to its number of free ports. If
-    // all ranges are full, use their sizes instead. Ports that are all taken for one destination
-    // can still be used for other destinations.
+    // all ranges are full, the share is proportional to the range's size instead. A full range is
+    // still useful, because a port that is taken for one destination can be reused for another.
     let are_all_full = ranges.iter().all(|range| range.free_eighths == 0);
     let weight = |range: &OpenPorts| {
         let eighths = if are_all_full { 1 } else { range.free_eighths };
@@ -66,10 +67,10 @@ pub fn chain(claim: &EgressClaim, prefix: &str, is_ipv6: bool) -> Chain {
     {
         for protocol in [TCP, UDP] {
             let translate = |condition, range| rule(address, protocol, condition, range);
-            // Prefer the range that contains the pod's source port, because the kernel then keeps
-            // that port if it is free. This matters if the server still has an old connection from
-            // that port in TIME_WAIT. The server accepts a new connection from the port immediately
-            // only if both connections come from the same pod address and port.
+            // Prefer the range that contains the pod's source port. The kernel then leaves the port
+            // unchanged if it is free. This matters when the remote server still has an old
+            // connection from that port in TIME_WAIT. The server accepts the new connection
+            // immediately only if the old one came from the same pod address and port.
             for range in &ranges {
                 if !others.is_empty() && range.free_eighths >= KEEPS_PORT_FROM_EIGHTHS {
                     let is_within =

@@ -1,6 +1,6 @@
-//! Builds the nftables tables that check source addresses inside a pod whose packets bypass the
-//! node. The VPC does not check them, because Berth creates its ENIs without `SourceDestCheck`.
-//! This module does no I/O.
+//! Builds the nftables tables that check source addresses inside a pod. A pod needs these tables if
+//! its packets bypass the node. The VPC does not check source addresses either, because Berth
+//! creates its ENIs without `SourceDestCheck`. This module does no I/O.
 
 use std::net::IpAddr;
 
@@ -13,8 +13,8 @@ const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
 /// The interface index of `lo`, which is the same in every network namespace.
 const LOOPBACK: u32 = 1;
-/// The packet mark bit with which the `inet` table tells the `netdev` table to drop a packet. It is
-/// used only inside the pod.
+/// The bit of the packet mark that flags a forged packet. The `inet` table sets the bit, and the
+/// `netdev` table then drops the packet. The bit is used only inside the pod.
 const FORGED: u32 = 0x2000_0000;
 /// The name of the chain that checks whether the pod may send a packet.
 const OWN_SOURCES: &str = "own_sources";
@@ -24,8 +24,8 @@ const OWN_SOURCES: &str = "own_sources";
 pub struct PodSources {
     /// The names of the pod's interfaces whose packets bypass the node.
     pub interfaces: Vec<String>,
-    /// The addresses of all of the sandbox's interfaces. A pod may send through one interface with
-    /// the address of another.
+    /// The addresses of all of the sandbox's interfaces. A pod is allowed to use any of these
+    /// source addresses on any of its interfaces.
     pub addresses: Vec<IpAddr>,
 }
 
@@ -89,8 +89,8 @@ impl PodSources {
     }
 }
 
-/// Builds `netdev` rules that drop every frame except ARP and IP from `addresses`. If `needs_route`
-/// is true, they also drop IP packets that the kernel has not routed.
+/// Builds `netdev` rules that accept only ARP and IP frames whose source is in `addresses`. If
+/// `needs_route` is true, the rules also drop IP packets that the kernel has not routed.
 pub fn frame_rules(addresses: &[IpAddr], needs_route: bool) -> Vec<Rule> {
     // Check both copies of the EtherType. A packet socket can tell the kernel one type, and write
     // another into the Ethernet header. If we checked only one, the rules could read the source
@@ -116,8 +116,9 @@ pub fn frame_rules(addresses: &[IpAddr], needs_route: bool) -> Vec<Rule> {
     rules
 }
 
-/// Returns one match for each source that the pod may use, with a flag that is true for IPv6. The
-/// source `::` and link-local sources are included, because IPv6 neighbour discovery uses them.
+/// Returns one nftables match for each allowed source address of the pod. Each match comes with a
+/// flag that is true for IPv6. The source `::` and link-local sources are included, because IPv6
+/// neighbour discovery uses them.
 fn own_sources(addresses: &[IpAddr]) -> Vec<(bool, Step)> {
     let source = |is_ipv6, prefix: &[u8]| (is_ipv6, Field::Source { is_ipv6 }.is(prefix));
     let mut own = vec![source(true, &[0; 16]), source(true, &[0xfe, 0x80])];

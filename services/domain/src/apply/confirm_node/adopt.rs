@@ -42,8 +42,8 @@ impl ReportProcessor<'_, '_> {
                 node: allocation.node,
             };
             let mut after = ending::claim_in_state(claim, state);
-            // Copy the sandbox's addresses to the claim. The ledger was restored from a backup, so
-            // it does not know of an address in a second IP family that the claim gained later.
+            // Copy the sandbox's addresses to the claim. The ledger was restored from a backup, and
+            // the claim might have gained an address in a second IP family after that backup.
             after.addresses.clone_from(&allocation.addresses);
             changes.push(ending::claim_change(claim, after));
         }

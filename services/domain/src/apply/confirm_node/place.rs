@@ -47,9 +47,9 @@ impl ReportProcessor<'_, '_> {
         for address in &live.addresses {
             given::check_in_range(vswitch, *address).map_err(|_| StrayCause::OutOfRange)?;
         }
-        // If the vSwitch has gained a second IP family, the node may report a sandbox with only one
-        // address. Refuse that if the ledger has two addresses for the sandbox, because the second
-        // would be freed while the sandbox may still use it.
+        // If the vSwitch has gained a second IP family, a sandbox with only one address is normally
+        // valid. But refuse the node's report if the ledger has two addresses for that sandbox.
+        // Accepting the report would free the second address, which the sandbox might still use.
         let omits_known = vswitch.is_missing_added_family(&live.addresses)
             && ledger
                 .allocation(&live.key)

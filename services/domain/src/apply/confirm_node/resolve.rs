@@ -93,9 +93,10 @@ fn is_strays_own_claim(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
         && claim.name.admits(&stray.key, &stray.pod, ledger.version())
 }
 
-/// Returns true if the claim got a second address after the backup from which the ledger was
-/// restored. We conclude that if the reported sandbox has two addresses: the claim's, and an
-/// unclaimed one in an IP family that was later added to the vSwitch.
+/// Returns true if the claim gained a second address that is missing from the restored ledger,
+/// because the backup is older. The evidence is that the reported sandbox has two addresses. One
+/// belongs to the claim. The other belongs to no claim, and is in the IP family that was added to
+/// the vSwitch later.
 fn has_gained_address(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
     let vswitch = ledger.vswitch(claim.vswitch);
     let template = claim.name.template();

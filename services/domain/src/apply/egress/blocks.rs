@@ -29,7 +29,7 @@ pub(super) fn grant(
     Ok(())
 }
 
-/// Grants the node these ports, in addition to those that it has.
+/// Grants `ports` to the node. The node also keeps the ports that it already has.
 pub(super) fn add(
     context: &Context,
     claim: &Claim,
@@ -58,8 +58,8 @@ pub(super) fn add(
     split_off(egress, granted(node, ports))
 }
 
-/// Marks these ports as draining, so that the node stops using them for new connections. Does
-/// nothing if they are not granted to the node, or if the node has no other granted ports.
+/// Marks `ports` as draining, so that the node stops using them for new connections. Does nothing
+/// if `ports` are not granted to the node, or if the node has no other granted ports.
 pub(super) fn drain(
     context: &Context,
     egress: &mut Egress,
@@ -80,9 +80,9 @@ pub(super) fn drain(
     split_off(egress, PortBlock { ports, node, state })
 }
 
-/// Takes back draining ports after the node has reported that no connection uses them. `seen` is
-/// the ledger revision that the node had applied at that time. A report from before the draining
-/// began has no effect, because the node may have used the ports since.
+/// Takes draining ports back from a node that has reported them as unused. `seen` is the ledger
+/// revision that the node had applied when it made the report. If the report is older than the
+/// start of the draining, it is ignored. The node might have used the ports after such a report.
 pub(super) fn take_back(
     context: &Context,
     egress: &mut Egress,
@@ -104,9 +104,9 @@ pub(super) fn take_back(
     split_off(egress, PortBlock { ports, node, state })
 }
 
-/// Records the port blocks that a node reports after the ledger was recovered. If the ledger lists
-/// some of these ports for another node, that node loses them. This is safe, because the reporting
-/// node was granted the ports only after their previous users had given them up.
+/// Records the port blocks that a node reports after a recovery of the ledger. If the ledger
+/// assigns some of these ports to a different node, they are moved to the reporting node. This is
+/// safe, because ports are granted only after the previous node has given them up.
 pub(super) fn adopt(
     context: &Context,
     egress: &mut Egress,
@@ -127,8 +127,8 @@ pub(super) fn adopt(
     Ok(())
 }
 
-/// Like [`adopt`], but as cluster version 11 did it: a stored block that overlaps the reported one
-/// is dropped as a whole.
+/// The variant of [`adopt`] for cluster version 11, in which a node reports a single block. If a
+/// stored block overlaps the reported block, the whole stored block is dropped.
 pub(super) fn adopt_single(
     context: &Context,
     egress: &mut Egress,
@@ -161,8 +161,8 @@ fn forget_cooled(egress: &mut Egress, now_ms: u64) {
     egress.blocks.retain(is_kept);
 }
 
-/// Inserts the block, and removes its ports from the blocks that overlap it. Refuses if a remaining
-/// part of such a block would be below the minimum size.
+/// Inserts `block`, and removes its ports from any existing block that overlaps it. Returns a
+/// refusal if that would leave a block below the minimum size.
 fn split_off(egress: &mut Egress, block: PortBlock) -> Result<(), Refusal> {
     let cut = egress
         .blocks
@@ -174,7 +174,7 @@ fn split_off(egress: &mut Egress, block: PortBlock) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Inserts the block. Blocks that overlap it keep only their other ports.
+/// Inserts `block`, and removes its ports from any existing block that overlaps it.
 fn insert(egress: &mut Egress, block: PortBlock) {
     let rests = egress.blocks.iter().flat_map(|known| {
         let parts = known.ports.without(block.ports);

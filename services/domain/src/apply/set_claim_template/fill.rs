@@ -69,9 +69,9 @@ pub(super) fn fill_open_slots(
     for (place, (number, addresses)) in (0..=u8::MAX).zip(open.into_iter().zip(sets)) {
         let name = template.name.slot(number);
         let claim = new_slot(context, template, &name, place, addresses)?;
-        // Look for a pod that already has the addresses for this slot of the template. If the pod
-        // started before the vSwitch gained its second IP family, it has only one of them. The slot
-        // then gets only that address.
+        // Look for a pod that already has the addresses for this slot of the template. A pod that
+        // started before the vSwitch gained its second IP family has only one of the two addresses.
+        // The slot then gets only that address.
         let mut holders = addresses.iter().filter_map(|at| ledger.holder(*at));
         let holder = holders.find(|row| {
             command.adopted.contains(&row.generation)

@@ -1,4 +1,5 @@
-//! The blocks into which an egress claim's source ports are divided among the nodes.
+//! Defines port blocks. An egress claim's source ports are divided into blocks, and each block is
+//! assigned to one node.
 
 use super::{Egress, FIRST_PORT, PORTS_PER_NODE_MIN};
 use crate::id::{ClaimId, ClaimName, NodeId, Revision, VSwitchId};
@@ -10,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 stored! {
-    /// A range of source ports of a shared egress address that is assigned to one node.
+    /// A range of source ports that one node holds on a shared egress address.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct PortBlock {
         pub ports: PortRange = 1,
@@ -38,24 +39,25 @@ stored! {
         Revoked = 2 hashed 2,
         /// The block was released. Until this ledger time, only the same node can get it again.
         Cooling(until_ms: u64 = 1) = 3 hashed 3,
-        /// The node keeps its open connections in the block, but gives new ones other ports. Needs
-        /// cluster version 12.
+        /// The node's existing connections keep their ports in this block, but new connections use
+        /// other blocks. Needs cluster version 12.
         Draining {
-            /// The ledger revision at which the draining began. A node's report that the block has
-            /// no connections is accepted only if the node had already applied this revision.
+            /// The ledger revision at which the draining began. The node later reports that the
+            /// block has no connections. That report counts only if the node had applied this
+            /// revision before it checked.
             since: Revision = 1,
             /// The ledger time at which the draining began.
             since_ms: u64 = 2,
         } = 4 hashed 4,
-        /// Like `Revoked`, but no connection uses the block any more. So it stays only briefly in
-        /// the state `Cooling` afterwards. Needs cluster version 12.
+        /// Like `Revoked`, but no connection uses the block any more. The `Cooling` state that
+        /// follows is therefore short. Needs cluster version 12.
         Drained = 5 hashed 5,
     }
 }
 
 stored! {
-    /// A change of some port blocks of an egress claim. Blocks change often and a claim can have
-    /// hundreds, so the history stores only those that differ. Needs cluster version 12.
+    /// A change to some of an egress claim's port blocks. Blocks change often, and a claim can have
+    /// hundreds. So the history stores only the blocks that changed. Needs cluster version 12.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BlocksChange {
         pub claim: ClaimId = 1,
@@ -73,8 +75,8 @@ stored! {
 }
 
 impl BlocksChange {
-    /// Returns the change that turns the claim's port blocks into those of `after`. Returns `None`
-    /// if `after` also differs in something else.
+    /// Compares the claim's egress state with `after`, and returns the difference in their port
+    /// blocks. Returns `None` if the two states also differ in other ways.
     pub(crate) fn between(claim: &Claim, after: &Egress) -> Option<Self> {
         let before = claim.egress.as_deref()?;
         let without_blocks = |egress: &Egress| Egress {
@@ -110,7 +112,7 @@ impl BlocksChange {
     }
 }
 
-/// Returns the blocks that are not in `removed`, which must be sorted by port.
+/// Returns the blocks that are not in `removed`. `removed` must be sorted by port.
 fn without(blocks: &[PortBlock], removed: &[PortBlock]) -> Vec<PortBlock> {
     let is_removed = |block: &PortBlock| {
         let place = removed.binary_search_by_key(&block.ports, |other| other.ports);
@@ -164,7 +166,7 @@ impl PortBlock {
         matches!(self.state, BlockState::Revoked | BlockState::Drained)
     }
 
-    /// Returns true if no other node may get these ports at `now_ms`.
+    /// Returns true if these ports are unavailable to other nodes at `now_ms`.
     pub fn is_taken(&self, now_ms: u64) -> bool {
         match self.state {
             BlockState::Granted | BlockState::Draining { .. } => true,

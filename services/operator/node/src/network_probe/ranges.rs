@@ -18,8 +18,9 @@ const PRIVATE: [&str; 7] = [
 /// ranges stop at /16 (IPv4) and /48 (IPv6), so that they never cover a private range.
 const PRIVATE_STEPS: u8 = 24;
 const PUBLIC_STEPS: u8 = 16;
-/// While ranges are being collected, the list is shortened to `COLLECTED_BYTES` whenever it has
-/// `COLLECTED_MAX` entries. This limits the memory on a node with a full BGP table.
+/// Whenever the collected list reaches `COLLECTED_MAX` entries, it is shortened until its JSON fits
+/// into `COLLECTED_BYTES`. This limits memory use on a node that has BGP routes for the whole
+/// internet.
 const COLLECTED_MAX: usize = 32_768;
 const COLLECTED_BYTES: usize = 64_000;
 
@@ -35,11 +36,12 @@ impl Ranges {
         }
     }
 
-    /// Returns the ranges as a list whose JSON takes at most `bytes`, which must be 600 or more.
+    /// Returns the ranges as a list whose JSON fits into `bytes`. `bytes` must be 600 or more.
     ///
-    /// The ranges stay exact if they fit. Otherwise, ranges that are close together are replaced by
-    /// one larger range that covers them. Every private range stays covered. Public ranges get the
-    /// remaining bytes. If they still do not fit after merging, the smallest are left out.
+    /// If the ranges fit, they stay exact. Otherwise, nearby ranges are replaced by one larger
+    /// range that covers them. The result always covers every private range. Public ranges get the
+    /// remaining bytes. If the public ranges still do not fit after merging, the smallest of them
+    /// are left out.
     pub fn fit(&self, bytes: usize) -> Vec<IpNet> {
         let blocks = Vec::from_iter(PRIVATE.iter().flat_map(|block| block.parse::<IpNet>()));
         let is_private = |range: &IpNet| {
