@@ -52,8 +52,9 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
         never = mirror, if arguments.chart.servers.is_some() => match never {},
     };
     // Check whether Berth is being uninstalled, even if the tasks ended with an error. An uninstall
-    // can delete the operator's roles first, so that it loses its Lease before it gets the stop
-    // signal. After an error the process must exit soon, so the time limit is shorter.
+    // can delete the operator's roles first. The operator then loses its Lease, and fails before
+    // the stop signal arrives. After an error the process must exit soon, so the time limit is
+    // shorter.
     let limit = Duration::from_secs(if ended.is_ok() { 10 } else { 1 });
     Box::pin(departure.finish_if_removed(limit)).await;
     ended?;

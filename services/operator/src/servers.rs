@@ -1,6 +1,7 @@
-//! Manages Berth's server pods. The crate `berth-operator-planner` makes all decisions, and this
-//! module observes and acts for it. It also publishes the servers' addresses, and keeps a copy of
-//! the ledger's claims (static addresses) in Kubernetes.
+//! Manages Berth's server pods. This module collects the current state, lets the crate
+//! `berth-operator-planner` decide what to do, and carries out that decision. The module also
+//! publishes the servers' addresses, and keeps a copy of the ledger's claims (static addresses) in
+//! Kubernetes.
 
 mod answers;
 mod apis;
@@ -41,8 +42,8 @@ use controller::Controller;
 /// changes several times a second, and one round should cover those changes.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
-/// Runs the task that Berth's servers need in order to start, and which therefore never calls them.
-/// With `--servers`, the task publishes the servers' addresses. With only `--volumes`, it
+/// Runs the task without which Berth's servers cannot start. The task must therefore never call the
+/// servers. With `--servers`, it publishes the servers' addresses. With only `--volumes`, it
 /// provisions their volumes.
 pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runner) -> Infallible {
     let apis = &Apis::new(arguments, kubernetes);
@@ -63,9 +64,10 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runn
     }
 }
 
-/// Runs the tasks that call Berth's servers: managing them and copying the ledger. `restores` is
-/// notified when etcd was restored. Returns only if this operator cannot reach the servers and
-/// another one should take over.
+/// Runs the two tasks that call Berth's servers. One manages the servers, and the other copies the
+/// ledger. `restores` signals that etcd was restored.
+///
+/// Returns only if this operator cannot reach the servers, and another operator should take over.
 pub async fn manage(
     arguments: &Arguments,
     kubernetes: &kube::Client,

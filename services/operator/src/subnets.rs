@@ -123,8 +123,8 @@ pub fn is_managed(object: &DynamicObject) -> bool {
         .is_some_and(|by| by == OPERATOR)
 }
 
-/// Runs forever, applying a VSwitch object for each entry in `file`, and for each subnet that Berth
-/// chose. `source` is the name of the chart's ConfigMap in `namespace`, if there is one.
+/// Runs forever, and applies a VSwitch object for each entry in `file` and for each subnet that
+/// Berth chose automatically. If the chart has a ConfigMap in `namespace`, `source` is its name.
 pub async fn keep_subnets(
     kubernetes: &kube::Client,
     berth: &Client,
@@ -179,9 +179,9 @@ fn read(file: &Path) -> Result<Vec<Declared>, Trouble> {
     serde_json::from_str(&text).map_err(|error| Trouble::Format(file.into(), error))
 }
 
-/// Applies each entry in `declared` as a Kubernetes object. If Kubernetes refuses an entry, the
-/// operator reports a finding. It also annotates the existing object, so that the object's status
-/// shows that it does not match the Helm values.
+/// Applies each entry in `declared` as a Kubernetes object. If Kubernetes refuses an entry, this
+/// function reports a finding and annotates the existing object. The annotation makes the object's
+/// status show the mismatch with the Helm values.
 async fn apply(
     objects: &Resources,
     berth: &Client,

@@ -22,13 +22,13 @@ use crate::runner::Runner;
 const CONFIG_MAP: &str = "berth-version";
 const CLUSTER_ID: &str = "clusterId";
 const CLUSTER_VERSION: &str = "clusterVersion";
-/// An annotation on the ConfigMap berth-version. If an administrator sets it to `true`, Kubernetes
-/// accepts a rollback to a release that cannot read the data, so that an older backup can be
-/// restored. The operator removes it when the cluster or its version changes.
+/// An annotation on the ConfigMap berth-version. An administrator sets it to `true` in order to
+/// restore an older backup. Kubernetes then accepts a rollback to a release that cannot read the
+/// current data. The operator removes the annotation when the cluster's id or version changes.
 const ALLOW_ROLLBACK: &str = "berth.io/allow-rollback";
-/// How often the servers are polled while the cluster version is below the highest that they
-/// support. The interval is short, because the admission policy only refuses an unsafe rollback
-/// once the new version is in the ConfigMap.
+/// How often the servers are polled while they support a higher cluster version than the current
+/// one. The version can then rise at any moment. The interval is short, because the admission
+/// policy cannot refuse an unsafe rollback until the new version is in the ConfigMap.
 const INTERVAL_BEFORE_RISE: Duration = Duration::from_millis(200);
 /// How often the servers are polled when the cluster version is not about to rise. Only an upgrade
 /// or a restore changes their answer then.
@@ -107,7 +107,8 @@ async fn store(
     if let Some(mut stored) = with_timeout(config_maps.get_opt(CONFIG_MAP)).await? {
         if reported.supersedes(&stored) {
             stored.data = Some(reported.to_data());
-            // The administrator allowed a rollback only for the earlier cluster and version.
+            // Remove the administrator's permission to roll back. It was meant for the cluster id
+            // and version that the ConfigMap held until now.
             stored.annotations_mut().remove(ALLOW_ROLLBACK);
             with_timeout(config_maps.replace(CONFIG_MAP, &options, &stored)).await?;
         }
@@ -138,10 +139,12 @@ async fn store(
 // === impl Reported ===
 
 impl Reported {
-    /// Returns true if the ConfigMap is about another cluster, or has a lower version.
+    /// Returns true if this report should replace the ConfigMap `stored`. That is the case if
+    /// `stored` has another cluster id, or a lower version.
     ///
-    /// A cluster's version never falls, so a lower report comes from a server that lags behind. A
-    /// restore can lower the version, but it also gives the cluster a new id.
+    /// A cluster's version never falls. So a report with a lower version comes from a server that
+    /// lags behind, and is ignored. A restore can lower the version, but it also gives the cluster
+    /// a new id.
     fn supersedes(&self, stored: &ConfigMap) -> bool {
         let value = |key| stored.data.as_ref()?.get(key);
         let version = value(CLUSTER_VERSION).and_then(|text| text.parse::<u32>().ok());

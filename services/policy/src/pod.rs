@@ -15,8 +15,8 @@ pub type Label = Arc<(String, String)>;
 ///
 /// This is a list of shared labels instead of a map, to save memory. Pods could share a whole map
 /// only if all their labels were equal, but every pod of a StatefulSet has a unique label. Each
-/// such pod would need its own map of about a kilobyte. In this list, a label that other pods have
-/// too costs only one pointer.
+/// such pod would need its own map of about a kilobyte. In this list, each shared label costs only
+/// one pointer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct PodLabels(Box<[Label]>);
 

@@ -60,8 +60,9 @@ pub fn created_wall_ms(object: &DynamicObject) -> u64 {
     created.map_or(0, |time| time.0.as_millisecond().unsigned_abs())
 }
 
-/// Explains a failed write of an object. Returns `None` if the object was only changed or deleted
-/// meanwhile, because the cache will then deliver its new state.
+/// Explains why writing an object failed. If the only cause is that somebody changed or deleted the
+/// object meanwhile, this returns `None`. That is no error, because the cache will deliver the
+/// object's new state.
 pub fn explain_failed_write(failure: &Failure) -> Option<String> {
     if let Failure::Refused(status) = failure
         && let Some(details) = &status.details

@@ -192,8 +192,8 @@ impl IpClaim {
         })
     }
 
-    /// Gives an existing claim its second address, if the spec names an IP family that the claim
-    /// lacks. That happens after the claim's vSwitch has gained the family.
+    /// Adds a second address to an existing claim, if the spec asks for an IP family that the claim
+    /// lacks. For example, the user adds an IPv6 range after the claim's vSwitch became dual-stack.
     async fn add_named_family(&self, at: &Target<'_>, settings: &Value) -> Result<(), Problem> {
         let own = Vec::from_iter(texts(&settings["addresses"]).flat_map(parse::address));
         let named = ranges("addresses", &self.addresses)?;
@@ -245,8 +245,8 @@ impl IpClaim {
         }
     }
 
-    /// Returns the addresses in `former`, followed by the spec's entries for an IP family that
-    /// `former` lacks.
+    /// Returns the addresses in `former`. If `former` lacks an IP family, the spec's addresses and
+    /// ranges of that family are appended.
     fn addresses_with(&self, former: &Value) -> Vec<String> {
         let is_lacking =
             |named: &&str| texts(former).all(|own| own.contains(':') != named.contains(':'));

@@ -1,6 +1,6 @@
-//! Finds out why a custom resource is being deleted. Its address may be freed only if somebody
-//! deleted the object itself, and not its namespace or CRD. The rule is the same for user-written
-//! and generated objects.
+//! Finds out why a custom resource is being deleted. If somebody deleted the object itself, the
+//! operator is allowed to free its address. If the object is being deleted along with its namespace
+//! or CRD, the address must be kept. This rule applies to both user-written and generated objects.
 
 use kube::ResourceExt;
 use kube::core::{DynamicObject, ObjectMeta};
@@ -21,8 +21,9 @@ pub enum Cause {
 
 /// Returns the reason why `object` is being deleted.
 ///
-/// Kubernetes marks a namespace or CRD as deleted before it deletes the objects in it. So reading
-/// both from the API server is enough, and the operator need not have seen the deletion begin.
+/// Kubernetes marks a namespace or CRD as deleted before deleting the objects that belong to it. So
+/// it is enough to fetch the namespace and the CRD now. This works even if the operator did not see
+/// the deletion begin.
 pub async fn find_cause(resources: &Resources, object: &DynamicObject) -> Result<Cause, Failure> {
     if !has_outlasted(resources.read_definition().await?.as_ref(), object) {
         return Ok(Cause::Definition);
@@ -35,13 +36,15 @@ pub async fn find_cause(resources: &Resources, object: &DynamicObject) -> Result
     Ok(Cause::Object)
 }
 
-/// Returns true if `container`, a namespace or CRD, existed before the deletion of `object` began
-/// and is not being deleted itself.
+/// Returns true if `container` (a namespace or CRD) is not being deleted, and was created before
+/// the deletion of `object` began.
 ///
-/// If somebody forces the deletion of a namespace or CRD, its terminating objects stay in etcd.
-/// They reappear when it is created again, and its creation time is then later than their deletion
-/// time. Both times are in whole seconds. If they are equal, this returns false, so that no address
-/// is freed by mistake.
+/// The creation time matters after a forced deletion of the container, which leaves terminating
+/// objects in etcd. Those objects reappear when the container is created again. The container's
+/// creation time is then later than the objects' deletion time.
+///
+/// Both times are in whole seconds. If they are equal, this returns false, so that no address is
+/// freed by mistake.
 fn has_outlasted(container: Option<&ObjectMeta>, object: &DynamicObject) -> bool {
     container.is_some_and(|container| {
         container.deletion_timestamp.is_none()

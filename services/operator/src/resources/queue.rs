@@ -41,8 +41,8 @@ pub struct Queue<'a, S> {
 }
 
 struct Entry {
-    /// The object as the controller last read or wrote it. Once the cache has that version, both
-    /// share one copy.
+    /// The object as the controller last read or wrote it. When the cache receives the same
+    /// version, this field and the cache share one copy.
     object: Arc<CompactObject>,
     memory: ObjectState,
 }

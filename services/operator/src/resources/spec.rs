@@ -250,7 +250,7 @@ impl Problem {
         Self::new("Invalid", format!("{field}: {why}"))
     }
 
-    /// Creates the problem for a request that Berth's servers did not answer.
+    /// Creates the `Problem` to report when Berth's servers do not answer a request.
     pub fn unavailable(why: impl std::fmt::Display) -> Self {
         let message =
             format!("{why}. The operator will retry; check that Berth's servers are running");

@@ -49,8 +49,8 @@ impl Spec for VSwitch {
             .berth
             .get_vswitch(GetVSwitchRequest { name, stale })
             .await?;
-        // Count the used addresses in the IP family that has the most. The counts can differ,
-        // because older pods have no address in a family that was added to the vSwitch later.
+        // Take the higher of the IPv4 and IPv6 counts of used addresses. The counts can differ if
+        // the vSwitch became dual-stack later, because older pods still have only one address.
         let bound = row.counts.iter().map(|family| &family.bound);
         let used = bound.filter_map(|text| text.parse::<u64>().ok()).max();
         let used = used.unwrap_or_default();

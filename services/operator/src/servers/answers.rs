@@ -1,4 +1,4 @@
-//! Asks the leader for the raft members, and each server for the state of its data.
+//! Asks the raft leader for the list of members, and asks each server about the data on its disk.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::runner::TaskError;
 
 /// How long the operator waits for a server's response before it continues without one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// The most raft log entries by which a member may lag and still count as caught up.
+/// A raft member counts as caught up if it lags by at most this many log entries.
 const LAG_MAX: u64 = 1_000;
 
 pub async fn ask_leader(berth: &Client) -> Option<Leader> {
@@ -45,7 +45,8 @@ pub async fn ask_leader(berth: &Client) -> Option<Leader> {
     };
     let members = list.members.iter().filter(|own| own.role != "registered");
     let members = Vec::from_iter(members.map(describe));
-    // A new leader has no name until it has registered itself, so its list is incomplete.
+    // A new leader has no name in the member list until it has registered itself. Treat the list as
+    // incomplete until then, and return `None`.
     let is_whole = members
         .iter()
         .any(|own| own.id == list.leader_id && !own.name.is_empty());
@@ -76,7 +77,8 @@ pub async fn ask_servers(berth: &Client, facts: &mut Facts) {
         }
         let answer = client.get_disk(Default::default()).await.ok()?;
         let disk: Disk = serde_json::from_str(&answer.json).ok()?;
-        // After etcd is restored, another pod with the same name may still run on another folder.
+        // After etcd is restored, an old pod with the same name may still be running with a
+        // different data folder. Ignore a reply from such a pod.
         let has_folder = disk.own.name.is_empty() || disk.own.name == server.volume()?.folder;
         let is_this_pod = disk.server == server.name && has_folder;
         server.disk = (is_this_pod && disk.state != State::Starting).then_some(disk);
@@ -85,8 +87,9 @@ pub async fn ask_servers(berth: &Client, facts: &mut Facts) {
     .await;
 }
 
-/// If an automatic rebuild has created the cluster, adds the progress of its recovery to `facts`.
-/// The recovery is the last phase of a rebuild, in which all nodes report their pods.
+/// Adds the progress of the recovery to `facts`. The recovery is the last phase of a rebuild, in
+/// which all nodes report their pods. Does nothing unless the raft cluster was created by an
+/// automatic rebuild.
 pub async fn ask_recovery(
     apis: &Apis,
     berth: &Client,
@@ -117,8 +120,8 @@ pub async fn ask_recovery(
     if recovery.is_closed {
         return Ok(());
     }
-    // A node that registers after this call is not missed, because the servers then keep the
-    // recovery open until it has reported its pods.
+    // It is safe if a node registers just after this call. The servers then keep the recovery open
+    // until that node has reported its pods.
     let registered = berth.list_all(ListNodesRequest::default()).await?.items;
     recovery
         .registered

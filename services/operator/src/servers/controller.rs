@@ -23,12 +23,12 @@ use crate::chain;
 use crate::runner::{Runner, TaskError};
 
 const OPERATORS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
-/// How long two slow lookups are cached: the checks before a rebuild ([`Probe`]), and the list of
-/// volumes that earlier servers have left.
+/// How long the results of two slow lookups are cached. One lookup is the [`Probe`] before a
+/// rebuild. The other lists the volumes that earlier servers have left behind.
 const KEPT_FOR: Duration = Duration::from_secs(20);
-/// For this long after a rebuild is ordered, and again after the new cluster gets a leader, each
-/// reconciliation round triggers the next one. New pods get no addresses during a rebuild, so it
-/// must finish quickly.
+/// How long reconciliation rounds run back to back during a rebuild. This period starts when the
+/// rebuild is ordered, and starts again when the new cluster gets a leader. A rebuild must finish
+/// quickly, because new pods get no addresses in the meantime.
 const HURRY_FOR: Duration = Duration::from_secs(60);
 /// The maximum number of planner steps that are carried out without a pause.
 const STEPS_AT_ONCE: usize = 10;
@@ -85,7 +85,7 @@ impl<'a> Controller<'a> {
         }
     }
 
-    /// Runs until this operator should give way to another one.
+    /// Runs the reconciliation loop. Returns only when another operator should take over.
     pub async fn run(mut self, servers: &Cache<Pod>) {
         let task = self.runner.task("match the servers to the cluster's nodes");
         let task = task.at_most_every(DEBOUNCE).on(servers.changes());
@@ -95,8 +95,8 @@ impl<'a> Controller<'a> {
         let gives_way = Notify::new();
         let rounds = task.run(async || -> Result<(), TaskError> {
             let mut previous = None;
-            // If there is no leader, the request to it takes seconds to time out. So after one such
-            // failure, the remaining rounds of this loop skip the request.
+            // If there is no raft leader, a request for the leader takes seconds to time out. So
+            // after one such failure, the remaining rounds of this loop skip the request.
             let mut may_have_leader = true;
             for _ in 0..STEPS_AT_ONCE {
                 let step = self.round(previous.as_ref(), &mut may_have_leader).await?;
@@ -116,8 +116,10 @@ impl<'a> Controller<'a> {
         }
     }
 
-    /// Carries out the planner's next step, and returns it. If that step equals `previous`, it is
-    /// skipped and `None` is returned, because Kubernetes has not yet reacted to the first attempt.
+    /// Carries out the planner's next step, and returns that step.
+    ///
+    /// If the planner repeats `previous`, Kubernetes has not yet reacted to the first attempt. This
+    /// function then skips the step and returns `None`.
     async fn round(
         &mut self,
         previous: Option<&Step>,
@@ -148,8 +150,9 @@ impl<'a> Controller<'a> {
         {
             self.next_round.send_replace(());
         }
-        // Publish the record before taking the step. The record tells the servers which data are
-        // outdated, and the step may rely on the servers refusing those data.
+        // Publish the operator's record of the raft cluster first. It tells the servers which data
+        // on their disks is outdated. The step may be safe only if the servers refuse to use
+        // outdated data.
         record::publish(self.apis, &facts.record).await?;
         let step = decision.step.clone().filter(|step| previous != Some(step));
         let taken = match &step {
@@ -157,8 +160,8 @@ impl<'a> Controller<'a> {
             None => Ok(()),
         };
         let failure = taken.as_ref().err().map(|error| chain(&**error));
-        // Do not publish the finding right after a successful probe. The finding was made without
-        // the probe's result, so it is incomplete.
+        // If this step was a successful probe, do not publish the planner's explanation. The
+        // planner wrote that explanation before the probe's result was known, so it is incomplete.
         if step != Some(Step::Probe) || failure.is_some() {
             report::publish(self.apis, self.runner, &round, failure).await?;
         }
@@ -187,8 +190,9 @@ impl<'a> Controller<'a> {
         nodes: Vec<Arc<Node>>,
         may_have_leader: &mut bool,
     ) -> Result<Option<Round>, TaskError> {
-        // `ages` tracks how long each observed state has lasted. It is put back only if this round
-        // succeeds, because a failed round may have missed a change. All durations then start over.
+        // `ages` tracks how long each observed state has lasted. Take it out of `self`, and put it
+        // back only on success. A failed round may have missed a change, so all durations must then
+        // start over.
         let mut ages = std::mem::take(&mut self.ages);
         let Some(objects) = Objects::read(self.apis, nodes).await? else {
             return Ok(None);

@@ -32,28 +32,33 @@ use crate::events::{event_metadata, warning};
 use crate::failure::{CONFLICT, FORBIDDEN, Failure, with_timeout};
 use crate::runner::{Runner, TaskError};
 
-/// The key with which the operator queries the nodes for their server data folders. As an
-/// annotation on the ConfigMap berth-hosts, it holds the query's id. A node responds with an event
-/// that has this key twice: as a label with the query's id, and as an annotation with the node's
+/// The label and annotation key that the operator uses to ask the nodes for their server data
 /// folders.
+///
+/// To send a query, the operator sets this annotation on the ConfigMap berth-hosts to a query id. A
+/// node responds by creating a Kubernetes event, which uses the key twice. The event's label holds
+/// the query id, and the event's annotation holds the node's folders.
 const SURVEY: &str = "berth.io/disk-survey";
-/// An annotation that the operator sets on the ConfigMap berth-hosts. It lists the nodes that must
-/// respond to the operator's query for server data folders even if they have none.
+/// An annotation that the operator sets on the ConfigMap berth-hosts when it asks the nodes for
+/// their server data folders. A node that is listed here must respond even if it has no folders.
 const NAMED: &str = "berth.io/disk-survey-nodes";
-/// An annotation on the event with which a node responds to the operator's query about its disk. It
-/// holds the node's whole [`Report`]. Release 0.8.0 does not know this annotation, and uses only
+/// The annotation that holds a node's whole [`Report`]. The node sets it on the Kubernetes event
+/// that answers the operator's query. Release 0.8.0 does not know this annotation, and uses only
 /// the list of folders in `SURVEY`.
 const REPORT: &str = "berth.io/disk-report";
-/// A prefix for the id of the operator's query to the nodes. It is used if the operator has reached
-/// no raft leader since its previous query. Only for such a query does each node check whether its
-/// agent reaches a leader. So a brief election does not make the nodes create events.
+/// A prefix for the query id, which asks each node to also check whether its agent can reach a raft
+/// leader. The operator adds the prefix only if it has not reached a leader at any time since its
+/// previous query. That way, a brief election does not cause the nodes to create events.
 const OUTAGE: &str = "outage-";
-/// How often the nodes are asked again, and their answers read, while there is no leader.
+/// While there is no raft leader, the operator queries the nodes every `ASK_EVERY`, and reads their
+/// responses every `READ_EVERY`.
 const ASK_EVERY: Duration = Duration::from_secs(40);
 const READ_EVERY: Duration = Duration::from_secs(4);
-/// While there is a leader, the operator repeats its query to the nodes every `RENEW_EVERY`,
-/// because the responses are events, which expire after an hour. It reads the responses every
-/// `CHECK_EVERY`, because a node also responds again when it starts, or when its folders change.
+/// While there is a raft leader, the operator queries the nodes every `RENEW_EVERY`. The query must
+/// be repeated because the responses are Kubernetes events, which expire after an hour.
+///
+/// The operator reads the responses more often, every `CHECK_EVERY`. That is because a node sends a
+/// new response whenever it starts or its folders change.
 const RENEW_EVERY: Duration = Duration::from_secs(1_800);
 const CHECK_EVERY: Duration = Duration::from_secs(20);
 /// The timeout for asking the local agent whether it has a leader.
@@ -183,9 +188,9 @@ fn report_in(event: &Event) -> Option<(String, Report)> {
     Some((node, report))
 }
 
-/// Returns the path of the file that passes the state of the node's disk from one container to
-/// another. The container that can see the disk has no Kubernetes token, so it cannot answer the
-/// operator itself.
+/// Returns the path of a file that describes the node's disk. The container that can see the disk
+/// has no Kubernetes token, so it cannot answer the operator. That container writes this file
+/// instead, and another container reads the file and sends the answer.
 fn disk_file(socket: &Path) -> PathBuf {
     socket.with_file_name("server-disk.json")
 }
@@ -257,9 +262,9 @@ pub async fn answer(
         let note = format!("node {node} reports the data of Berth's servers that it has");
         let mut event = warning(map.object_ref(&()), "Survey", "DataFound", &note);
         event.type_ = Some("Normal".to_owned());
-        // If a node has nothing to report except that its agent reaches a leader, the event's name
-        // depends only on the query's id. All such nodes then share one event, which is enough for
-        // the operator.
+        // Many nodes may have nothing to report except that their agents reach a leader. One such
+        // event is enough for the operator. So these nodes all use the same event name, which
+        // depends only on the query's id.
         event.metadata = event_metadata(
             &map.object_ref(&()),
             (id, has_news.then(berth_client::request_id)),

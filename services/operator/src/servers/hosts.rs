@@ -139,8 +139,8 @@ impl<'a> Publisher<'a> {
     }
 }
 
-/// Clears the hosts file, so that no client finds the servers of a lost cluster again. The
-/// publisher then adds the running servers back.
+/// Clears the hosts file, which lists the servers' addresses. This keeps clients from connecting to
+/// the servers of a lost raft cluster. [`Publisher`] then adds the running servers back.
 pub async fn forget_servers(apis: &Apis) -> Result<(), Failure> {
     let mut map = apis.map(CONFIG_MAP).await?;
     map.data.get_or_insert_default().remove(KEY);

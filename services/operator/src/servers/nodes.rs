@@ -25,8 +25,8 @@ const IMPLIED_TAINTS: [&str; 2] = [
     "node.kubernetes.io/unschedulable",
     "node.kubernetes.io/unreachable",
 ];
-/// The number of Nodes to request per page of a list. It is small because a page stays in memory
-/// untrimmed, and a Node lists all its container images.
+/// The number of Nodes to request per page. The number is small to save memory. A whole page is
+/// held in memory before unused fields are dropped, and each Node lists all its container images.
 pub const PAGE_SIZE: u32 = 200;
 
 /// Removes the Node's fields that are not needed for managing the servers.
@@ -93,8 +93,9 @@ pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
         if !is_tolerated && !IMPLIED_TAINTS.contains(&taint.key.as_str())
             || REMOVAL_TAINTS.contains(&taint.key.as_str())
         {
-            // Report a taint that Kubernetes manages as a node condition. Advising the user to
-            // remove such a taint would not help, because Kubernetes would add it again.
+            // If Kubernetes itself manages the taint, report it as `Obstacle::Condition`. Advising
+            // the user to remove such a taint would not help, because Kubernetes would add it
+            // again.
             obstacles.push(match taint.key.strip_prefix("node.kubernetes.io/") {
                 Some(condition) if condition != "out-of-service" => {
                     Obstacle::Condition(condition.to_owned())
@@ -116,7 +117,8 @@ pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
     }
 }
 
-/// Returns the labels, as `KEY=VALUE`, that the node lacks to match the pod's node selector.
+/// Returns the labels that must be added to the node so that it matches the pod's node selector.
+/// Each label has the form `KEY=VALUE`.
 ///
 /// Returns an empty list if adding labels is not enough. Changing an existing label is never
 /// suggested, because other programs may rely on its value.

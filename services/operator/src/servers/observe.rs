@@ -158,7 +158,8 @@ impl Objects {
         };
         let mut with_servers = servers.iter().filter_map(|server| self.node(server.node()));
         let second = operators.get(1).and_then(|pod| pod.spec.as_ref());
-        // A budget that the operator does not own is the user's, and is left alone.
+        // A disruption budget without an owner reference was created by the user, so leave it
+        // alone.
         let is_foreign = self
             .budget
             .iter()

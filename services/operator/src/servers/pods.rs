@@ -12,9 +12,9 @@ use super::node_of;
 /// is `new` on the pod that creates the cluster, and afterwards `existing` on all pods. During a
 /// rebuild, the pod of the rebuilding server gets the instructions for the rebuild instead.
 const START: &str = "berth.io/initial-cluster-state";
-/// A label that the operator sets on the servers' pods while there are fewer than three voters. The
+/// A label that the operator sets on the servers' pods while raft has fewer than three voters. The
 /// value `true` exempts the pod from the disruption budgets. The value `holds-vote` blocks the
-/// pod's eviction until its vote has moved to another server.
+/// pod's eviction until another server has replaced this one as a voter.
 const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
 /// The annotations that stop autoscalers from removing a pod's node. Unlike a disruption budget,
 /// they still let an administrator drain the node.
@@ -22,8 +22,9 @@ const AUTOSCALER_ANNOTATIONS: [(&str, &str); 2] = [
     ("karpenter.sh/do-not-disrupt", "true"),
     ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
 ];
-/// Substrings that mark a container's waiting reason as a failure, such as `ErrImagePull` or
-/// `CrashLoopBackOff`. The reasons for a start that is only slow contain none of them.
+/// If a waiting container's reason contains one of these substrings, the container has failed.
+/// Examples are `ErrImagePull` and `CrashLoopBackOff`. A container that is merely slow to start
+/// never has such a reason.
 const FAILURES: [&str; 3] = ["Err", "BackOff", "Invalid"];
 
 pub fn is_ready(pod: &Pod) -> bool {
@@ -35,11 +36,12 @@ pub fn is_ready(pod: &Pod) -> bool {
 
 /// Describes the pod for the planner.
 ///
-/// A pod is pinned if it has the annotations that stop autoscalers from removing its node. If the
-/// pod template sets both of them, the operator cannot change them. The pod's `is_pinned` is then
-/// reported as `should_be_pinned`, so that the planner asks for no patch.
+/// A pod is "pinned" if it has the two annotations that stop autoscalers from removing its node. If
+/// the pod template sets both annotations, the operator cannot change them. In that case this
+/// function sets `is_pinned` to `should_be_pinned`, so that the planner asks for no patch.
 pub fn describe(pod: &Pod, set: &StatefulSet, should_be_pinned: bool) -> planner::Pod {
-    // The StatefulSet's status names the new revision only once it has caught up with the spec.
+    // Ignore the StatefulSet's status until it has caught up with the spec. Before that, the status
+    // still names the old revision.
     let status = set.status.as_ref();
     let status = status.filter(|own| own.observed_generation == set.metadata.generation);
     let wanted = status.and_then(|own| own.update_revision.as_ref());
@@ -88,7 +90,8 @@ fn failure(pod: &Pod) -> Option<String> {
         .then(|| reason.unwrap_or_else(|| "Pending".to_owned()))
 }
 
-/// Returns the annotations for autoscalers that the user has not set in the pod template.
+/// Returns the `AUTOSCALER_ANNOTATIONS` that the operator manages. It leaves out any that the user
+/// has set in the pod template.
 fn own_annotations(set: &StatefulSet) -> impl Iterator<Item = (&'static str, &'static str)> {
     let template = set
         .spec

@@ -30,8 +30,9 @@ const PROBES_AT_ONCE: usize = 512;
 
 /// The result of the slow checks that the operator makes only before a rebuild.
 pub struct Probe {
-    /// The machines that still run although their Nodes were deleted. The probe checks the nodes
-    /// that the copy of the ledger lists, and those on which the servers last ran.
+    /// The machines that are still running although their Nodes were deleted. The probe checks
+    /// every node that is listed in the operator's copy of the ledger. It also checks the nodes on
+    /// which the servers last ran.
     pub running_machines: Vec<String>,
     /// True if the ConfigMap `berth-copy` describes Secrets that do not exist.
     pub lacks_secrets: bool,
@@ -52,8 +53,9 @@ pub async fn run(apis: &Apis, round: &Round) -> Result<Probe, TaskError> {
     })
 }
 
-/// Returns those of `machines` that have no Node, but answer with their own TLS certificate.
-/// Addresses that now belong to existing Nodes are skipped.
+/// Returns the `machines` that are still running although they have no Node. A machine counts as
+/// running if one of its addresses answers with that machine's TLS certificate. Addresses that now
+/// belong to existing Nodes are skipped.
 async fn find_running(
     machines: BTreeMap<String, Vec<String>>,
     existing: &[Arc<Node>],

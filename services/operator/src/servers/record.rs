@@ -1,5 +1,5 @@
 //! Reads and writes the operator's record of the servers, and the lock for rebuilds. Both are
-//! ConfigMaps, so they are available while no server is.
+//! stored in ConfigMaps, so they stay available even when all servers are down.
 
 use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
@@ -31,9 +31,10 @@ pub fn read(map: &ConfigMap) -> Record {
         retiring: words("retiring").collect(),
         ..Record::default()
     });
-    // The ConfigMap's data include the uid that it had when the operator wrote it. If its actual
-    // uid differs, a backup tool has recreated it. That may have happened in another Kubernetes
-    // cluster, where all the recorded Nodes would look deleted.
+    // The operator stores the ConfigMap's own uid under the key `uid`. If the actual uid differs, a
+    // backup tool has recreated the ConfigMap. The backup may even come from another Kubernetes
+    // cluster, so that all the recorded Nodes would look deleted. So mark the record as
+    // unconfirmed.
     record.is_unconfirmed |= words("uid").any(|uid| Some(uid) != map.uid());
     record
 }
@@ -42,13 +43,13 @@ pub fn read(map: &ConfigMap) -> Record {
 /// choose different servers to create the cluster.
 pub async fn write(apis: &Apis, mut map: ConfigMap, record: &Record) -> Result<(), Failure> {
     if map.uid().is_none() {
-        // The data include the ConfigMap's uid, so the ConfigMap must exist first.
+        // Create the ConfigMap first, because we need its uid for the key `uid` below.
         map = save(&apis.maps, MEMBERS, map).await?;
     }
     let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(" ");
-    // The operator reads the whole record from the key `RECORD`. The other keys repeat parts of it
-    // for people, for the chart's admission policy, and for earlier releases. `uid` reveals a
-    // restore.
+    // The operator reads the whole record from the key `RECORD`. The key `uid` lets `read` detect
+    // that the ConfigMap was restored from a backup. The other keys repeat parts of the record for
+    // people, for the chart's admission policy, and for earlier releases.
     let data = [
         (RECORD, json!(record).to_string()),
         ("voters", joined(&record.voters)),
@@ -78,9 +79,10 @@ pub async fn publish(apis: &Apis, record: &Record) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns who is rebuilding the cluster: nobody, the operator, or a person with berthctl. Earlier
-/// releases of berthctl do not take the lock in `map`. So this also checks the annotation on the
-/// StatefulSet in which berthctl records its progress.
+/// Returns who is rebuilding the cluster: nobody, the operator, or a person with berthctl.
+///
+/// Earlier releases of berthctl do not take the lock in `map`. But berthctl records its progress in
+/// an annotation on the StatefulSet, so this function checks that annotation too.
 pub fn read_lock(map: &ConfigMap, set: &StatefulSet) -> Lock {
     let is_recent = |text: &&String| {
         let progress: Value = serde_json::from_str(text).unwrap_or_default();
@@ -104,7 +106,7 @@ pub fn read_lock(map: &ConfigMap, set: &StatefulSet) -> Lock {
 /// Takes the lock for `order`. Fails if another client has taken it since `map` was read.
 pub async fn lock(apis: &Apis, mut map: ConfigMap, order: &Order) -> Result<(), Failure> {
     let mut order = json!(order);
-    // Release 0.8.0 cannot finish a rebuild after a rollback without these two fields.
+    // Release 0.8.0 needs these two fields to finish the rebuild, in case Berth is rolled back.
     order["isBuilt"] = false.into();
     order["outdatedClaims"] = json!([]);
     let data = [(HOLDER, OPERATOR.to_owned()), (ORDER, order.to_string())];

@@ -16,9 +16,11 @@ use super::observe::Round;
 use crate::failure::{CONFLICT, Failure};
 use crate::runner::Runner;
 
-/// The most data folders to publish. The number is limited because berthctl starts a pod for each.
+/// The maximum number of data folders to publish. The number is limited because berthctl starts a
+/// pod for each folder.
 const PUBLISHED_MAX: usize = 12;
-/// How long the servers must have waited before an event says so. Elections and restarts take less.
+/// How long the servers must have been waiting before the operator creates a Kubernetes event about
+/// it. Elections and restarts finish sooner, so they cause no event.
 const EVENT_AFTER: Duration = Duration::from_secs(30);
 
 /// Publishes the round's finding. `failure` is the error of the round's step, if it has failed.
@@ -75,8 +77,8 @@ pub async fn publish(
     let mut map = objects.disks.clone();
     let data = map.data.get_or_insert_default();
     data.insert(WAITING.to_owned(), text.unwrap_or_default());
-    // Leave the lists of other ledgers and of data folders unchanged while berthctl is rebuilding
-    // the cluster. If that command is interrupted and run again, it needs the same lists.
+    // While berthctl is rebuilding the cluster, do not update `UNDECIDED` (the list of other
+    // ledgers) or `FOLDERS`. If berthctl is interrupted and run again, it must find the same lists.
     if facts.leader.is_some() || !matches!(facts.lock, Lock::Person(_)) {
         let undecided = BTreeSet::from_iter(inventory.undecided().into_iter().map(|(id, _)| id));
         data.insert(UNDECIDED.to_owned(), Vec::from_iter(undecided).join(" "));
@@ -89,8 +91,9 @@ pub async fn publish(
         return Ok(());
     }
     match save(&apis.maps, CONFIG_MAP, map).await {
-        // Ignore a conflict. Either berthctl has changed the ConfigMap meanwhile, or the operator
-        // tried to create it because the RBAC role of an earlier release does not allow reading it.
+        // Ignore a conflict, which has two possible causes. berthctl may have changed the ConfigMap
+        // meanwhile. Or the operator has the RBAC role of an earlier release, which forbids reading
+        // the ConfigMap. The ConfigMap then looks missing, and the attempt to create it fails.
         Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
         _ => Ok(()),
     }
@@ -102,8 +105,9 @@ fn is_stranded_voter(facts: &Facts, server: &berth_operator_planner::Server) -> 
         && server.pod_node().is_none()
 }
 
-/// Returns the servers' data folders to publish for berthctl. Folders whose ledger is not this
-/// cluster's, such as an earlier installation's, come first. Each group is sorted newest first.
+/// Returns the servers' data folders to publish for berthctl. Folders that hold another ledger, for
+/// example from an earlier installation, come first. This cluster's folders follow. Each group is
+/// sorted newest first.
 ///
 /// While there is a leader, the folders that this cluster's servers use are omitted, because their
 /// contents change constantly.

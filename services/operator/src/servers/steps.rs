@@ -133,9 +133,9 @@ pub async fn take(
             berth.confirm_node(request).await?;
         }
         Step::FinishRebuild => {
-            // A recovered cluster does not change the ENIs of nodes that have not reported, because
-            // it might be a recovery drill. This one is real, so allow it to release the ENIs of
-            // deleted Nodes.
+            // A recovery might be only a drill, with the original cluster still running. So by
+            // default a recovered cluster leaves a node's ENIs alone until that node has reported.
+            // This recovery is real, so allow the cluster to release the ENIs of deleted Nodes.
             let change = change("the original cluster's servers have lost their data");
             berth.take_over(TakeOverRequest { change }).await?;
             delete(&apis.maps, &objects.lock).await?;
@@ -162,7 +162,8 @@ pub async fn take(
     Ok(())
 }
 
-/// Scales a workload, unless somebody else has changed its size since it was `from`.
+/// Scales a workload from `from` to `to` replicas. Does nothing if somebody else has changed the
+/// replica count, so that it is no longer `from`.
 async fn resize<K>(api: &Api<K>, name: &str, from: usize, to: usize) -> Result<(), Failure>
 where
     K: Resource + Clone + Debug + DeserializeOwned,

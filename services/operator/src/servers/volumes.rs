@@ -53,9 +53,10 @@ pub async fn provision(
     Ok(())
 }
 
-/// Gives each waiting PVC an empty folder on the node that the scheduler has chosen. If the
-/// operator runs without the flag `--servers`, as in the charts before 0.6.0, this is all that it
-/// does for the servers.
+/// Gives each waiting PVC an empty folder on the node that the scheduler has chosen.
+///
+/// Charts before 0.6.0 run the operator without the flag `--servers`. This function is then the
+/// operator's only work for the servers.
 pub async fn provision_all(apis: &Apis) -> Result<(), TaskError> {
     for claim in with_timeout(apis.claims.list(&ListParams::default())).await? {
         if let Some(node) = requested_node(&claim) {
@@ -147,7 +148,8 @@ pub async fn list_retained(
     Ok(volumes.iter().filter_map(describe).collect())
 }
 
-/// Returns the name of the only Node that can use the volume, or its hostname if it was deleted.
+/// Returns the name of the only Node that can use the volume. If that Node was deleted, returns the
+/// hostname from the volume's node affinity instead.
 fn node_of(volume: &PersistentVolume, all: &[Arc<Node>]) -> Option<String> {
     let hostname = pinned_to(volume)?;
     let node = all.iter().find(|node| nodes::hostname(node) == hostname);

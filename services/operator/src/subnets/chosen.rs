@@ -1,10 +1,10 @@
-//! Creates the VSwitch objects of the subnets that Berth chose, and applies the Helm value
-//! `defaultSubnet` to them.
+//! Creates a VSwitch object for each subnet that Berth chose automatically, and applies the Helm
+//! value `defaultSubnet` to these objects.
 //!
 //! An existing object may come from an earlier install, or may have been edited with kubectl. So
-//! only the fields that `defaultSubnet` sets are applied to it, with server-side apply and a
+//! the operator changes only the fields that `defaultSubnet` sets. It uses server-side apply with a
 //! separate field manager. If the user later removes a field from `defaultSubnet`, Kubernetes
-//! removes it from the object too.
+//! removes that field from the object too.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::core::DynamicObject;
@@ -70,7 +70,7 @@ impl Chosen {
         }
     }
 
-    /// Returns what must be applied to the chosen subnets' objects.
+    /// Returns the specs to apply to the VSwitch objects of the subnets that Berth chose.
     pub async fn changes(&self, objects: &Resources) -> Result<Vec<Declared>, Failure> {
         let chosen = self.subnets.as_deref().unwrap_or_default();
         let target = self.values.default_subnet.position(chosen);
@@ -87,8 +87,9 @@ impl Chosen {
     }
 }
 
-/// Returns what must be applied to the `object` of a chosen subnet, or `None` if it must be left
-/// alone. `fields` are the keys of `defaultSubnet` that apply to this subnet.
+/// Returns the spec to apply to `object`, the VSwitch of a subnet that Berth chose. Returns `None`
+/// if the object must be left alone. `fields` holds the settings from the Helm value
+/// `defaultSubnet` that concern this subnet.
 fn change(
     values: &SubnetValues,
     subnet: &Subnet,

@@ -1,11 +1,14 @@
 //! Lets the operator clean up when a user removes Berth by deleting its manifest. Unlike
-//! `helm uninstall`, that runs no hooks.
+//! `helm uninstall`, deleting the manifest runs no hooks.
 //!
-//! That deletion removes the operator's ServiceAccount and roles within milliseconds, and then
-//! waits for finalizers that only the operator removes. So the operator creates a spare
-//! ServiceAccount in advance, which is in no manifest, and keeps a token for it in memory. When the
-//! operator stops and its Deployment is deleted, it uses that token to remove the finalizers, to
-//! restore the servers' Services, and to delete the spare account.
+//! The deletion removes the operator's ServiceAccount and roles within milliseconds. It then waits
+//! for finalizers that only the operator removes. So the operator creates a spare ServiceAccount in
+//! advance, and keeps a token for that account in memory. The spare account is in no manifest, so
+//! it survives the deletion.
+//!
+//! At shutdown, the operator checks whether its Deployment has been deleted. If so, the operator
+//! uses the token to remove the finalizers, restore the servers' Services, and delete the spare
+//! account.
 //!
 //! The operator also describes the installation in a ConfigMap, called the record, which
 //! `kubectl berth uninstall` reads.
@@ -34,8 +37,9 @@ use crate::{chain, cluster};
 
 /// How often the operator checks that the ConfigMap which describes the installation is up to date.
 const RECORD_EVERY: Duration = Duration::from_secs(60);
-/// The pause before the next attempt to write the spare ServiceAccount and the installation's
-/// ConfigMap, if the last attempt failed or some of the Helm chart's objects did not exist yet.
+/// The pause before retrying to write the spare ServiceAccount or the ConfigMap that describes the
+/// installation. A retry is needed after an error, or while some of the Helm chart's objects do not
+/// exist yet.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// How often the spare ServiceAccount is applied again and gets a new token. Each token is valid
 /// for an hour.
@@ -46,7 +50,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(600);
 pub(crate) struct Departure<'a> {
     arguments: &'a Arguments,
     kubernetes: &'a Client,
-    /// A client with the spare account's token, and the time at which it was made.
+    /// A client that uses the spare ServiceAccount's token, and the time at which the client was
+    /// created.
     spare: RefCell<Option<(Client, Instant)>>,
     record: RefCell<Value>,
 }

@@ -20,7 +20,7 @@ use crate::failure::{Failure, with_timeout};
 use crate::runner::Runner;
 
 const UNINSTALL: &str = "berth-uninstall";
-/// The DaemonSet that an interrupted `kubectl berth uninstall --purge` leaves.
+/// The name of the DaemonSet that stays behind if `kubectl berth uninstall --purge` is interrupted.
 const PURGE: &str = "berth-purge";
 
 /// Deletes the leftover uninstall hooks in all namespaces, and then idles forever. Does nothing

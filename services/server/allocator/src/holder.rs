@@ -410,9 +410,9 @@ impl<'a> Judge<'a> {
             .then(|| format!("another machine has become node {name}"))
     }
 
-    /// Returns true if the machine that the Node now shows has replaced the allocation's machine,
-    /// and does not merely have the same name. The rule is the same as for a re-imaged machine
-    /// whose agent registers:
+    /// Returns true if the allocation's machine has been replaced by the machine that the Node now
+    /// shows. An equal name does not prove that, because two running machines can share a name. So
+    /// this uses the same rule as when the agent of a re-imaged machine registers:
     /// - If the Node object is still the same, it must list an IP address of the old machine.
     /// - If the Node was deleted and created again, the pod must [have left](has_left).
     fn is_replaced(&self, row: &Allocation, node: &Node) -> bool {
@@ -568,9 +568,9 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// Returns true if this allocation's pod can be treated as gone from its deleted Node, so that a
-/// new machine may take over the Node's name. That is the case if the pod is deleted or has
-/// finished, or is a DaemonSet pod with a dynamic address.
+/// Returns true if the allocation's pod can be treated as gone after its Node was deleted. A new
+/// machine is then allowed to take over the Node's name. A pod counts as gone if it is deleted or
+/// has finished. A DaemonSet pod with a dynamic address also counts as gone.
 ///
 /// Waiting for a DaemonSet pod could take forever. A drain does not evict it, and Kubernetes keeps
 /// it if the Node is re-created within a minute.

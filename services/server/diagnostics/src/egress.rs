@@ -72,7 +72,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     found
 }
 
-/// Returns true if there is a destination host to which both egress claims apply.
+/// Returns true if the two egress claims have a destination host in common.
 fn share_a_host(first: &EgressSpec, second: &EgressSpec) -> bool {
     let hosts = |spec: &EgressSpec| {
         let scope = Scope {
@@ -97,9 +97,9 @@ fn subject(name: &ClaimName) -> Subject {
     }
 }
 
-/// Reports an egress claim that has no address of the IP family which was added to its vSwitch.
-/// Berth does not add an address automatically, because outside hosts must put the address on their
-/// allow lists, and it cannot be changed later.
+/// Reports an egress claim that is still single-stack although its vSwitch has become dual-stack.
+/// Berth leaves the choice of the second address to the user. Outside hosts must put that address
+/// on their allow lists, and the address cannot be changed later.
 fn missing_family(ledger: &Ledger, claim: &Claim, egress: &Egress) -> Option<Finding> {
     let vswitch = ledger.vswitch(claim.vswitch)?;
     let family = vswitch.added_family()?;

@@ -8,12 +8,12 @@ use berth_proto::v1::{Claim, GetClaimRequest, ListClaimsRequest, ListHistoryRequ
 
 use crate::resources::spec::Versions;
 
-/// The most history events to search. If the ledger's revision has advanced by more than that, all
-/// claims are read instead. A disaster recovery causes this too, because it makes the revision
-/// jump.
+/// The maximum number of history events to search for changed claims. If the ledger's revision has
+/// advanced further since the last read, all claims are read instead. That also happens after a
+/// disaster recovery, which makes the revision jump.
 const EVENTS_MAX: u64 = 100_000;
-/// The most changed claims to fetch one by one. If more have changed, listing all claims is
-/// cheaper.
+/// The maximum number of changed claims to fetch one by one. If more have changed, listing all
+/// claims is cheaper.
 const CHANGED_CLAIMS_MAX: usize = 500;
 /// The number of events to request per page of the history.
 const PAGE_SIZE: u32 = 500;
@@ -113,7 +113,8 @@ async fn changed_claims(
     loop {
         let page = berth.list_history(request.clone()).await.ok()?;
         for event in page.groups {
-            // A transfer renames a claim, and its event has only one of the two names.
+            // A transfer renames a claim, but the event contains only one of the two names. So give
+            // up, and let the caller read all claims.
             if event.cause.starts_with("transfer") {
                 return None;
             }

@@ -15,7 +15,7 @@ use crate::resources::spec::{Problem, Row, Spec, Target};
 /// The most pod names to list in the object's status, to keep it small. `berthctl claim show` lists
 /// the rest.
 const PODS_MAX: usize = 100;
-/// The cluster version from which the servers store the list `except`.
+/// The lowest cluster version at which the servers store the field `egress.except`.
 const EXCEPT_VERSION: u32 = 12;
 
 #[derive(Default, Deserialize)]
@@ -33,24 +33,26 @@ impl Egress {
         Ok(selector_text("egress.podSelector", &self.pod_selector)?.unwrap_or_default())
     }
 
-    /// Returns true if `except` names a host. The servers ignore empty items and separators.
+    /// Returns true if `except` names at least one host. Items that are empty or contain only
+    /// separators do not count, because the servers ignore them.
     fn has_exceptions(&self) -> bool {
         self.except
             .iter()
             .any(|item| item.contains(char::is_alphanumeric))
     }
 
-    /// Returns true if the ledger's `row` lacks the list `except`. That happens if an operator of
-    /// release 0.8.0, which ignores the field, has applied the object during an upgrade.
+    /// Returns true if this spec has an `except` list, but the ledger's `row` does not. That can
+    /// happen during an upgrade: an operator of release 0.8.0 applies the object, but ignores this
+    /// field.
     pub fn is_incomplete(&self, row: &Row) -> bool {
         self.has_exceptions() && row.settings["egress"]["except"].is_null()
     }
 
-    /// Fails if the servers cannot store the list `except`.
+    /// Fails if the spec has an `except` list that the servers cannot store yet.
     ///
-    /// This is checked first, because a server of release 0.8.0 would ignore the list, and apply
-    /// the rest of the spec without an error. Traffic to the hosts in `except` would then use the
-    /// egress address too.
+    /// This check runs before the spec is applied. A server of release 0.8.0 would ignore the list,
+    /// and apply the rest of the spec without an error. Traffic to the hosts in `except` would then
+    /// use the egress address too.
     async fn check_version(&self, at: &Target<'_>) -> Result<(), Problem> {
         if !self.has_exceptions() {
             return Ok(());

@@ -52,9 +52,11 @@ const RETRY_DELETE_EVERY: Duration = Duration::from_secs(2);
 /// How long to wait before retrying a namespace that refused a new object. Claims outlive their
 /// namespaces, so the namespace may be gone for good.
 const RETRY_NAMESPACE_AFTER: Duration = Duration::from_secs(60);
-/// How long after a claim was freed it can be restored by creating its IPClaim again.
-/// `kubectl replace --force` deletes all the objects that it is given, and waits at most this long
-/// before it creates them again.
+/// How long the deletion of a generated IPClaim can be undone. If the IPClaim is created again
+/// within this time, its freed claim is restored.
+///
+/// `kubectl replace --force` needs this. That command deletes all its objects, waits for up to five
+/// minutes, and then creates them again.
 const UNDO_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Keeps the generated IPClaim objects in line with the ledger's claims. Work is queued per object,
@@ -62,7 +64,7 @@ const UNDO_WITHIN: Duration = Duration::from_secs(5 * 60);
 struct Generator<'a> {
     context: &'a Context<'a>,
     resources: Resources,
-    /// The claims that can have a generated IPClaim, by their names.
+    /// The claims for which an IPClaim can be generated, indexed by claim name.
     claims: Versions<Arc<KeyedClaim>>,
     /// This cluster's claims, indexed by the key of each claim's generated IPClaim. The entries may
     /// be outdated while `claims.revision` is `None`.
@@ -80,8 +82,8 @@ struct Generator<'a> {
     failed: HashSet<Key>,
     /// The namespaces in which Kubernetes has recently refused to create an IPClaim.
     refusing_namespaces: HashMap<String, Refusal>,
-    /// The claims that were freed within the last `UNDO_WITHIN`. Maps the key of each deleted
-    /// IPClaim to the time at which its claim was freed, and to that claim.
+    /// The claims that were freed within the last `UNDO_WITHIN`, indexed by the key of the deleted
+    /// IPClaim. Each claim is stored with the time at which it was freed.
     freed: HashMap<Key, (Instant, Claim)>,
 }
 
@@ -337,9 +339,9 @@ impl Generator<'_> {
     }
 
     async fn create(&mut self, key: &Key, claim: Claim) -> Result<(), Trouble> {
-        // If Kubernetes has recently refused an IPClaim in this namespace, return the same result
-        // without sending another request. The task must keep failing between two real attempts,
-        // because only a lasting failure is reported to administrators.
+        // If Kubernetes has recently refused an IPClaim in this namespace, repeat that result
+        // without sending another request. Returning success here would hide the problem, because
+        // administrators are only told about a task that keeps failing.
         if let Some(refusal) = self.refusing_namespaces.get(&claim.namespace) {
             self.failed.insert(key.clone());
             return refusal.to_outcome();
@@ -369,8 +371,8 @@ impl Generator<'_> {
         self.failed.insert(key.clone());
         let namespace = self.resources.read_namespace(&claim.namespace).await?;
         let is_active = namespace.is_some_and(|found| found.deletion_timestamp.is_none());
-        // The message advises an exemption from an admission policy. Omit it after a 404, which
-        // means that the namespace or the CRD was missing.
+        // The message tells the administrator to exempt IPClaims from an admission policy. That
+        // advice is wrong after a 404, which means that the namespace or the CRD was missing.
         let message = (is_active && !failure.has_status(NOT_FOUND)).then(|| {
             format!(
                 "namespace {} refuses generated IPClaims, so its users cannot see or free their static addresses; \
@@ -391,11 +393,11 @@ impl Generator<'_> {
         outcome
     }
 
-    /// Handles an IPClaim that was created again after its deletion had freed its claim. This
-    /// creates the claim again with the same addresses. Freed addresses have a cooldown period,
-    /// during which no other claim can take them.
+    /// Undoes the deletion of a generated IPClaim. The deletion freed a claim, and somebody has now
+    /// created the IPClaim again. This function recreates the claim with the same addresses. Freed
+    /// addresses have a cooldown period, during which no other claim can take them.
     ///
-    /// A generated IPClaim's name depends on its claim's id, and the new claim has a new id. So the
+    /// The new claim has a new id, and a generated IPClaim's name depends on that id. So the
     /// IPClaim is later replaced by one with another name.
     async fn undo(&mut self, key: &Key, object: &DynamicObject) -> Result<(), Trouble> {
         let request = self
@@ -495,8 +497,8 @@ impl Generator<'_> {
         Ok(())
     }
 
-    /// Writes the object's status, and creates a warning event if it has a new problem. Without a
-    /// `claim`, only the condition changes.
+    /// Writes the object's status, and creates a warning event if the object has a new problem. If
+    /// `claim` is `None`, only the `Ready` condition changes.
     async fn report(
         &self,
         object: &DynamicObject,
@@ -545,13 +547,14 @@ fn recreation(claim: &Claim, object: &DynamicObject) -> Option<CreateClaimReques
         addresses: claim.addresses.clone(),
         policy: claim.policy.clone(),
         security_groups: claim.security_groups.clone(),
-        // With this time set, the request replaces a claim that the servers have created for the
-        // pod since the old claim was freed.
+        // The servers may have created another claim for the pod since the old one was freed.
+        // Setting this time makes the request replace that other claim.
         declared_wall_ms: created_wall_ms(object),
     })
 }
 
-/// Returns the reason that the ledger's history shows for a change that `object` has caused.
+/// Describes a ledger change that `object` has caused. The ledger's history shows this text as the
+/// reason for the change.
 fn describe_change(object: &DynamicObject, what: &str) -> Change {
     let namespace = object.namespace().unwrap_or_default();
     let name = object.name_any();

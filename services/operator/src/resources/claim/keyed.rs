@@ -1,5 +1,5 @@
-//! Defines a compact in-memory form of a claim from the ledger. The operator keeps one for each
-//! claim for which it may generate an IPClaim object.
+//! Defines a compact in-memory form of a claim from the ledger. The operator uses this form for all
+//! claims that can get a generated IPClaim object.
 
 use berth_conventions::generated_claim;
 use berth_proto::v1::Claim;

@@ -25,10 +25,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// One scan for departed pods stops after this many allocations, which keeps the scans at about 2%
-/// of a core. If no node can be skipped, covering 150,000 pods takes 15 s. That is fast enough,
-/// because in most cases a pod must appear to be gone for longer than that before its address is
-/// released.
+/// One scan for departed pods stops after this many allocations. This limits the scans to about 2%
+/// of a core. If no node can be skipped, checking 150,000 pods takes 15 s. That is fast enough,
+/// because Berth usually waits longer than that before it releases a departed pod's address.
 const ROWS_PER_SCAN: usize = 10_000;
 /// The shortest time that a recovery waits for a report from a node that was deleted from
 /// Kubernetes. An agent without a session retries at least every six seconds. So if the agent is
@@ -74,7 +73,7 @@ pub struct Scan {
     /// The last node that the scan covered, or `None` if it reached the end.
     last: Option<NodeId>,
     suspects: Vec<Suspect>,
-    /// The nodes that the next scan may skip, unless they change before then.
+    /// The nodes that the next scan can skip, as long as they do not change before then.
     settled: BTreeSet<NodeId>,
 }
 
@@ -97,7 +96,7 @@ pub struct Orphans {
     since: BTreeMap<NodeId, BTreeMap<Generation, (u64, u64)>>,
     /// The ID of the last node that was scanned. The next scan continues after it.
     after: NodeId,
-    /// The nodes whose pods were all running, according to Kubernetes, at an earlier scan.
+    /// The nodes on which an earlier scan found all pods running, according to Kubernetes.
     settled: BTreeSet<NodeId>,
     /// The nodes whose rows in the ledger have changed since the last scan started.
     changed: BTreeSet<NodeId>,
@@ -112,7 +111,8 @@ impl Orphans {
             .extend(settled::nodes_affected_by(change).into_iter().flatten());
     }
 
-    /// Returns the scope of the next scan. If that scan fails, the one after it skips no nodes.
+    /// Returns which nodes the next scan must visit. This empties `self.settled`, and only a
+    /// successful scan fills it again. So after a failed scan, the following scan skips no nodes.
     pub fn start_scan(&mut self) -> ScanScope {
         let mut settled = std::mem::take(&mut self.settled);
         for node in std::mem::take(&mut self.changed) {

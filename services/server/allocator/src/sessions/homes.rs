@@ -15,21 +15,22 @@ use std::net::IpAddr;
 #[derive(Clone, Debug)]
 pub(crate) struct Home {
     boot: BootId,
-    /// The UID of the machine's Node object. If this leader never saw a Node with the machine's
-    /// boot ID, this is the first UID that the leader knew for the node. A later deletion of the
-    /// Node is then still noticed.
+    /// The UID of the machine's Node object. This leader may never have seen a Node with the
+    /// machine's boot ID. In that case, the field holds the first UID that the leader knew for the
+    /// node. That is enough to notice if the Node is deleted later.
     pub uid: Option<NodeUid>,
     /// The machine's IP addresses. The list is empty if they are unknown.
     pub addresses: Vec<IpAddr>,
 }
 
 impl Sessions {
-    /// Records the UID and the IP addresses that the Kubernetes Node shows for the machine with the
-    /// boot ID `boot`. If the Node already shows another boot ID, the earlier record is kept.
+    /// Records the Kubernetes Node's UID and IP addresses as belonging to the machine with the boot
+    /// ID `boot`. If the Node already shows another boot ID, the earlier record is kept.
     pub(crate) fn record_home(&self, node: &Node, boot: &BootId, facts: &Facts) {
         let name = node.name.to_lowercase();
-        // Read the addresses before the boot ID. In the other order, a report that arrives in
-        // between could pair the old boot with the new machine's addresses.
+        // Read the addresses before the boot ID, because an update of the Node can arrive between
+        // the two reads. In the other order, we could pair the old boot ID with the new machine's
+        // addresses.
         let addresses = facts.node_addresses(&name);
         let Some(shown) = facts.node_registration_details(&name) else {
             return;

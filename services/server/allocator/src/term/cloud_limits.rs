@@ -25,9 +25,8 @@ pub struct CloudLimits {
     pub closed: BTreeSet<EniNumber>,
     /// The ENIs that get no new pods, and that keep their slot even when they are empty.
     pub left_alone: BTreeSet<EniNumber>,
-    /// Maps an ENI's cloud ID to the number of pod slots on it that are taken by withheld
-    /// addresses. An address is withheld from pods if it may belong to a claim that was lost in a
-    /// recovery.
+    /// Maps an ENI's cloud ID to the number of its pod slots that hold withheld addresses. Berth
+    /// withholds an address from pods if it might belong to a claim that was lost in a recovery.
     pub withheld: BTreeMap<String, u32>,
     /// The security groups that a PodNetworking rule or claim requires but that cannot be used,
     /// each with the reason.

@@ -66,9 +66,9 @@ impl Drift {
             .is_some_and(|id| self.unknown.contains_key(id.as_str()))
     }
 
-    /// Returns the number of pod slots that unknown addresses take up on the ENI with this cloud
-    /// ID. One slot holds an IPv4 and an IPv6 address, so three unknown IPv4 addresses and two
-    /// unknown IPv6 addresses take up three slots.
+    /// Returns how many pod slots on an ENI are taken by addresses that the ledger does not know.
+    /// `eni` is the ENI's cloud ID. One slot holds an IPv4 and an IPv6 address. So three unknown
+    /// IPv4 addresses and two unknown IPv6 addresses take up three slots.
     pub fn withheld_sets(&self, eni: &str) -> u32 {
         let unknown = self.unknown.get(eni).map_or(&[][..], Vec::as_slice);
         let ipv4 = unknown.iter().filter(|at| at.is_ipv4()).count();

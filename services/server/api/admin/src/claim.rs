@@ -458,8 +458,9 @@ async fn find(
     let missing = missing(&claim);
     let status = egress::status(service, &claim).await?;
     let backend = service.backend.clone();
-    // Explaining whether the claim can fail over may read every node. Skip that for the operator,
-    // which makes this call for each of its claims and never uses the explanation.
+    // The explanation of whether the claim can fail over is expensive, because building it can read
+    // every node. Skip it if the caller is the operator, which fetches every claim and never uses
+    // the explanation.
     let explains_failover = caller.role != Role::Operator;
     let found = service.read_ledger(stale, move |ledger| {
         let mut shown = view::claim_named(ledger, &claim)?;

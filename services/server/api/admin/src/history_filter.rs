@@ -140,7 +140,8 @@ type Field = for<'a> fn(&'a v1::EventGroup, &'a v1::RowChange) -> &'a str;
 
 struct Condition {
     field: Field,
-    /// True if the field is the command's name, which the history's index covers.
+    /// True if this condition tests the name of the event's command. The history has an index on
+    /// that name.
     is_on_cause: bool,
     /// True if the history's full-text search covers this field. The condition's text can then be
     /// added to the search words, which makes the query faster.
@@ -191,8 +192,9 @@ impl Conditions {
         })
     }
 
-    /// Returns the history index keys of the commands whose names match a condition on the command
-    /// name. Returns `None` if there is no such condition, or only negated ones.
+    /// Turns a condition on the command name into keys for the history's index. Returns the keys of
+    /// all commands that match the condition. Returns `None` if there is no such condition, or only
+    /// negated ones.
     pub(crate) fn tags(&self) -> Option<Vec<Vec<u8>>> {
         let mut conditions = self.0.iter();
         let condition =

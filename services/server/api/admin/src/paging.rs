@@ -20,7 +20,8 @@ use tonic::Status;
 /// The maximum encoded size of a page's items. gRPC clients refuse messages above 4 MiB by default,
 /// and the remainder is left for the reply's other fields.
 const PAGE_BYTES_MAX: usize = 3 << 20;
-/// The most bytes that protobuf puts before an item of a list, for its field number and its length.
+/// The maximum size of the header that protobuf puts before each item of a list. The header holds
+/// the field number and the item's length.
 const ITEM_HEADER_BYTES: usize = 7;
 /// Separates the two parts of a history page token: the revision to continue after, and how many
 /// changes of the next event were already sent. The character needs no escaping in a URL.
@@ -59,8 +60,8 @@ paged! {
     list_vswitches: vswitch::list, ListVSwitchesRequest => ListVSwitchesResponse.vswitches;
 }
 
-/// Returns how many of the first `items` fit into one reply. The first item always counts, so that
-/// a listing makes progress.
+/// Returns how many `items`, counted from the start, fit into one reply. The first item is included
+/// even if it is too large, so that a listing always makes progress.
 fn count_that_fits(items: &[impl Message]) -> usize {
     let mut bytes = 0;
     let too_many = items.iter().position(|item| {

@@ -161,8 +161,8 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Claims/ExtendClaim", OPERATORS, USUAL),
     row("/berth.v1.Claims/SetEgressClaim", OPERATORS, USUAL),
     row("/berth.v1.Claims/TransferClaim", ADMINS, USUAL),
-    // If the caller is the Kubernetes operator, the handler only lets it add an address to a claim,
-    // and never replace one.
+    // The handler restricts the Kubernetes operator further. The operator is allowed to add an
+    // address to a claim, but not to replace an address.
     row("/berth.v1.Claims/MoveClaim", OPERATORS, USUAL),
     row("/berth.v1.Identities/RevokeIdentity", ADMINS, USUAL),
     row("/berth.v1.Identities/RestoreIdentity", ADMINS, USUAL),

@@ -21,7 +21,7 @@ pub(crate) struct NodeClaims {
     nodes: Vec<IpNet>,
 }
 
-/// Divides the hosts outside the cluster among the egress claims that select one pod.
+/// Shows which egress claim one pod uses for which destination hosts outside the cluster.
 #[derive(Debug)]
 pub(crate) struct Coverage<'a> {
     /// The claims that apply to at least one host, oldest first.
@@ -44,7 +44,8 @@ impl NodeClaims {
     /// tell which rules are in the node's kernel.
     pub fn from_report(ledger: &Ledger, report: &SyncEgressRequest) -> Option<Self> {
         let applied = report.applied.as_ref()?;
-        // An agent reports revision 0 if it had to leave its earlier rules in place.
+        // If an agent had to leave its earlier rules in place, it reports revision 0. We then
+        // cannot tell which rules are active.
         if applied.revision == 0 && !applied.claims.is_empty() {
             return None;
         }
@@ -59,14 +60,15 @@ impl NodeClaims {
         })
     }
 
-    /// Returns the egress claims that are applied on the node of the allocation `row`. Returns
-    /// `None` if a claim may select the allocation's pod, but the leader does not know what the
-    /// node has applied.
+    /// Returns the egress claims that are applied on the node of the allocation `row`. If the
+    /// leader does not know what that node has applied, this returns `None`. But if no egress claim
+    /// can select the allocation's pod, the result is an empty list instead.
     pub fn for_pod(ledger: &Ledger, egress: &EgressController, row: &Allocation) -> Option<Self> {
         let known = egress.read(|plan| match plan.node_networks.report(row.node) {
             Some(report) => Self::from_report(ledger, report),
-            // The node has not reported yet. In that case the verdict is `Start` only if no egress
-            // claim selects the pod, so an empty list of claims is correct.
+            // The node has not reported yet. Without a report, a pod is allowed to start
+            // (`Verdict::Start`) only if no egress claim selects it. So for such a pod, an empty
+            // list of claims is correct.
             None => (plan.verdict(row.generation) == Verdict::Start).then(Self::default),
         });
         known.or_else(|| ledger.egress_claims().next().is_none().then(Self::default))
@@ -93,9 +95,10 @@ impl NodeClaims {
             {
                 continue;
             }
-            // Directly connected networks are exempt from a claim, except for the network that
-            // contains the claim's own address. The node reports one list of connected networks for
-            // all its claims, so remove that network from the list here.
+            // A claim does not apply to the networks that are directly connected to the node. The
+            // one exception is the network that contains the claim's own address. The node reports
+            // a single list of connected networks for all claims, so remove this claim's network
+            // from that list here.
             let addresses = addresses(&claim.addresses);
             let mut others = self.connected.clone();
             others.retain(|network| !addresses.iter().any(|own| network.contains(own)));

@@ -181,8 +181,8 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         found.is_pending |= eni.addresses().any(is_in_a_job);
         let tried = adoption(ledger, &eni).and_then(|mut command| {
             // This cluster may have been restored from a backup only as a test. The original
-            // cluster would then still be running, and may be adding addresses to the same detached
-            // ENIs.
+            // cluster would then still be running, and could be adding addresses to the same
+            // detached ENIs. In that case, skip those addresses.
             let may_be_originals = is_kept && !ledger.has_taken_over();
             // Also skip addresses that a cloud job has chosen, because that job's outcome may stay
             // unknown for 15 minutes. A later audit adds them.
@@ -208,15 +208,16 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
 }
 
 /// Returns true if the ENI is on a node and serves a single pod there. That pod uses the ENI's
-/// primary address, which may therefore be a static one.
+/// primary address, so the primary address can be a static address.
 fn is_dedicated(ledger: &Ledger, eni: &CloudEni) -> bool {
     node_of(ledger, eni)
         .is_some_and(|node| eni.kind == CloudKind::Member || node.addresses_per_eni == 1)
 }
 
-/// Returns true if the ENI may hold addresses of claims that a recovery lost. That is the case if
-/// the ENI's job tag, which identifies the cloud job that created the ENI, is from before that
-/// recovery. [`accounted_enis`] replaces the tag once all the ENI's addresses are known.
+/// Returns true if the ENI might hold addresses of claims that were lost in a recovery. That is
+/// possible if the ENI was created before that recovery. We can tell from the ENI's job tag, which
+/// names the cloud job that created the ENI. When all the ENI's addresses are known,
+/// [`accounted_enis`] replaces the tag.
 fn may_hold_lost_claims(ledger: &Ledger, eni: &CloudEni) -> bool {
     ledger
         .last_loss()
@@ -302,13 +303,15 @@ pub(super) fn unknown_on(ledger: &Ledger, row: Option<&Arc<Eni>>, eni: &CloudEni
     eni.addresses().filter(|at| !is_known(*at)).collect()
 }
 
-/// Finds the ENIs that were created before a recovery lost claims, but whose addresses are all
-/// known by now. Returns each ENI with a new value for its job tag, the cloud tag that shows when
-/// the ENI was created. With the new value, the ENI is treated as created after the loss.
+/// Finds the ENIs that no longer need to be checked for lost claims. Such an ENI was created before
+/// a recovery that lost claims, but all its addresses are known by now.
 ///
-/// The new tags must be stored in the cloud, because the ledger may later be rebuilt from the
-/// operator's copy, which has no ENI rows. Without the tags, Berth would then again keep these
-/// ENIs' unused addresses from pods.
+/// Each ENI is returned with a new value for its job tag, the cloud tag that shows when the ENI was
+/// created. The new value makes the ENI count as created after the loss.
+///
+/// This result must be stored in the cloud, because the ledger may later be rebuilt from the
+/// operator's copy, which has no ENI rows. Without the new tags, Berth would then withhold these
+/// ENIs' unused addresses from pods again.
 pub(super) fn accounted_enis(ledger: &Ledger, audit: &Audit) -> Vec<(EniNumber, JobId)> {
     let Some(loss) = ledger.last_loss().filter(|_| !ledger.is_recovering()) else {
         return Vec::new();

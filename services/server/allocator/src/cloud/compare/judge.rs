@@ -38,8 +38,8 @@ pub struct AuditOutcome {
     /// The ENIs that the cloud would delete together with their instance, although they must be
     /// kept. They have static addresses, or addresses that may belong to claims lost in a recovery.
     pub to_retain: Vec<EniNumber>,
-    /// The ENIs that turned out to hold no address of a claim that was lost in a recovery. Each
-    /// comes with a new value for its job tag in the cloud, which marks the ENI as checked.
+    /// The ENIs that were checked after a recovery, and hold no address of a lost claim. Each ENI
+    /// comes with a new value for its job tag in the cloud. That value marks the ENI as checked.
     pub accounted: Vec<(EniNumber, JobId)>,
     /// The addresses that pods are using, but that are missing from their ENIs in the cloud.
     pub needed: Vec<IpAddr>,

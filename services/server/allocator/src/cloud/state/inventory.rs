@@ -314,9 +314,10 @@ impl CloudState {
         }
     }
 
-    /// Updates each node's list of ENIs that Berth does not manage, by removing those that the last
-    /// cloud audit found detached. Their attachment slots can then be used for pods at once,
-    /// without waiting for the next periodic refresh.
+    /// Stops counting detached ENIs against their nodes' attachment slots. Each node has a list of
+    /// attached ENIs that Berth does not manage. If the last cloud audit saw such an ENI detached,
+    /// this removes the ENI from the list. Pods can then use the slot without waiting for the next
+    /// periodic refresh.
     pub(super) fn uncount_detached(&mut self, out: &mut Vec<Effect>) {
         let listed = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
         let detached: BTreeSet<&str> = listed

@@ -1,8 +1,9 @@
 //! Handles a single-stack claim whose vSwitch has become dual-stack. Decides whether the claim must
 //! get an address of the added IP family before its next pod starts.
 //!
-//! A claim can gain that address only while no pod holds the claim. In a failover, for example, the
-//! claim passes directly from one sandbox to the next, so the pod gets only the existing address.
+//! A claim can gain that address only while no pod holds the claim. A failover has no such gap,
+//! because the claim passes directly from one sandbox to the next. So after a failover, the new pod
+//! gets only the existing address.
 
 use super::Decision;
 use crate::eni_manager::state::World;
@@ -13,16 +14,17 @@ use berth_domain::row::Claim;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
-/// How long an ADD waits for the operator to apply an edit of the IPClaim, counted from the end of
-/// the claim's previous pod. The operator retries such an edit every ten seconds.
+/// How long a CNI ADD waits for the operator to apply an edit of the IPClaim. The time counts from
+/// when the claim's previous pod ended. The operator retries such an edit every ten seconds.
 const EDIT_WITHIN_MS: u64 = 25_000;
 /// The pause between two checks of whether the edit has been applied.
 const POLL_MS: u64 = 250;
 
-/// Decides what an ADD does if its claim lacks an address of the IP family that was added to the
-/// vSwitch: wait for an edit of the IPClaim, or have the address added first. Returns `None` if the
-/// pod should get the claim as it is. `held_since_ms` is the ledger time since which the claim has
-/// had no pod.
+/// Decides how to handle a CNI ADD whose claim is single-stack although the vSwitch has become
+/// dual-stack. The ADD either waits for a pending edit of the IPClaim, or asks for the missing
+/// address to be added first. Returns `None` if the pod should get the claim as it is.
+///
+/// `held_since_ms` is the ledger time since which the claim has had no pod.
 pub(super) fn decide(
     add: &Add,
     claim: &Claim,

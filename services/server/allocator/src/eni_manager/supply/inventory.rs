@@ -54,8 +54,9 @@ pub(in crate::eni_manager) struct EniDetail {
     /// The addresses that a delayed unassign call may still remove from this ENI. They must not be
     /// assigned to it again yet.
     pub left: Vec<IpAddr>,
-    /// The number of address sets (one pod's addresses each) on the ENI that the ledger does not
-    /// record. No pod gets them, because they may belong to claims lost in a recovery.
+    /// The number of address sets that are on the ENI, but are not recorded in the ledger. A set is
+    /// the addresses for one pod. No pod gets these sets, because they may belong to claims that
+    /// were lost in a recovery.
     pub withheld: u32,
     /// The number of address sets that are tied up in jobs whose outcome is unknown. Deleting the
     /// ENI would end those jobs.
@@ -195,9 +196,10 @@ impl EniDetail {
 
     /// Returns the ENI's address limit if it is lower than usual. See [`EniUsage::limit`].
     ///
-    /// Withheld addresses reduce the limit. If the cloud has refused to assign an address to this
-    /// ENI, the limit is the ENI's current number of addresses. Once the pause after the refusal is
-    /// over, the limit is one higher, to allow another attempt.
+    /// There are two causes. First, addresses that are withheld from pods after a recovery take up
+    /// room. Second, the cloud may have refused to assign another address to this ENI. The limit is
+    /// then the ENI's current number of addresses. After a backoff, the limit rises by one to allow
+    /// another attempt.
     pub fn limit(
         &self,
         usage: &EniUsage,
@@ -215,9 +217,10 @@ impl EniDetail {
         }
     }
 
-    /// Returns the number of warm (pre-allocated) addresses that no pod can take. A dual-stack pod
-    /// needs an IPv4 and an IPv6 address, so warm addresses are left over if some of the other
-    /// family are withheld after a recovery. Call this only for a dual-stack vSwitch.
+    /// Returns the number of warm (pre-allocated) addresses that have no partner in the other IP
+    /// family. A dual-stack pod needs both an IPv4 and an IPv6 address, so no pod can take them.
+    /// For example, if two IPv4 addresses are withheld after a recovery, two IPv6 addresses are
+    /// left over. Call this only for a dual-stack vSwitch.
     pub fn unpaired(&self) -> u32 {
         if self.withheld == 0 {
             return 0;

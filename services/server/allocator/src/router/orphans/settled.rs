@@ -1,9 +1,9 @@
 //! Lets the scan for departed pods skip the nodes on which there is nothing to find.
 //!
-//! A node is "settled" if Kubernetes lists the node, and shows each of its pods as running in the
-//! node's current boot. The scan cannot conclude that such a node or one of its pods is gone,
-//! however much time passes. The node is scanned again once its rows in the ledger or its state in
-//! Kubernetes change.
+//! A node is "settled" if Kubernetes lists the node and shows all its pods as running. The node
+//! must also not have rebooted since those pods got their addresses. Time alone cannot make such a
+//! node or its pods count as gone. So the scan skips the node until it changes in the ledger or in
+//! Kubernetes.
 
 use super::{Evidence, late_note};
 use berth_domain::Ledger;
@@ -25,8 +25,8 @@ pub(super) fn nodes_affected_by(change: &Change) -> [Option<NodeId>; 2] {
 }
 
 impl Evidence {
-    /// Removes every node that has changed in Kubernetes since the last scan from `settled`, the
-    /// set of nodes that the scan skips.
+    /// Updates `settled`, the set of nodes that the scan skips. If a node has changed in Kubernetes
+    /// since the last scan, it is removed from the set.
     pub(super) fn unsettle_changed(&self, ledger: &Ledger, settled: &mut BTreeSet<NodeId>) {
         let Some(names) = self.facts.take_changed_nodes() else {
             return settled.clear();

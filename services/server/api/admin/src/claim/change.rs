@@ -64,8 +64,10 @@ pub(crate) async fn transfer(
     find_after_change(service, caller, to).await
 }
 
-/// Moves a claim to another vSwitch, where it gets a new address. If the claim only lacks an IP
-/// family that was added to its own vSwitch, it keeps its address and gains a second one.
+/// Moves a claim to another vSwitch, where it gets a new address.
+///
+/// This also extends a single-stack claim whose vSwitch has become dual-stack. If the request names
+/// that same vSwitch, the claim can keep its address and gain one of the other IP family.
 pub(crate) async fn relocate(
     service: &AdminService,
     caller: &Caller,
@@ -103,8 +105,8 @@ pub(crate) async fn relocate(
     find_after_change(service, caller, claim).await
 }
 
-/// Returns the claim's address if a move to `vswitch` only has to add the missing IP family.
-/// Returns an empty list if the move replaces the claim's addresses.
+/// Returns the addresses that the claim keeps in a move to `vswitch`. If the move only adds a
+/// missing IP family, the claim keeps its current address. Otherwise the list is empty.
 fn addresses_to_keep(
     ledger: &berth_domain::Ledger,
     claim: ClaimId,

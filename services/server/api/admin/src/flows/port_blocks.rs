@@ -88,9 +88,10 @@ impl PortBlocks {
         Ok(Self(all))
     }
 
-    /// Finds the nodes that had source ports of the sighting's egress address around the time of
-    /// the sighting. Returns one block of ports for each such node, preferably the block that
-    /// contains the sighting's source port.
+    /// Returns the port blocks that could explain `sighting`, an observed use of an egress address.
+    /// Each node that uses an egress address has its own blocks of source ports. This returns one
+    /// block for each node that had ports around the time of the sighting. If a node had several
+    /// blocks, the one that contains the observed source port is preferred.
     pub fn near<'a>(
         &'a self,
         sighting: &Sighting,
@@ -201,7 +202,8 @@ fn blocks_of(claim: Option<&Claim>, address: IpAddr) -> Vec<PortBlock> {
 #[derive(Default)]
 struct Tenures {
     all: Vec<Tenure>,
-    /// Maps each port block in the oldest state added so far to the index of its period in `all`.
+    /// Lets `extend_back` continue a block's entry in `all`. The keys are the port blocks of the
+    /// claim's oldest state added so far, and the values are indexes into `all`.
     earliest: BTreeMap<(NodeId, PortRange), usize>,
 }
 
