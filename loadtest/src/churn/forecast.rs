@@ -17,7 +17,7 @@ use crate::setup::ranges;
 use dry_run::DryRun;
 
 /// The maximum number of steps to simulate. Only a scenario with node drains can reach this limit.
-/// The module `period` simplifies all other workloads until they need far fewer steps.
+/// For Jobs and rollouts, the [`period`] module keeps the number of steps far lower.
 const STEPS_MAX: u64 = 30_000_000;
 
 /// Estimates the scenario's peak use of each subnet and of the nodes.

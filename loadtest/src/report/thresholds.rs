@@ -9,8 +9,8 @@ pub(super) const FAILED_PERCENT: &str = "failed_percent";
 pub(super) const SUBNET_USED_PERCENT: &str = "subnet_used_percent";
 pub(super) const FORECAST_USED_PERCENT: &str = "forecast_used_percent";
 pub(super) const FORECAST_NODE_USED_PERCENT: &str = "forecast_node_used_percent";
-/// The name of a check that is reported only if the forecast stopped early. The check always fails,
-/// and a scenario has no setting to turn it off.
+/// The name of the check that fails when the forecast stops early. A scenario cannot turn this
+/// check off. If the forecast completes, the report does not list the check.
 pub(super) const FORECAST_COMPLETE: &str = "forecast_complete";
 pub(super) const SKIPPED_PERCENT: &str = "skipped_percent";
 pub(super) const HAND_OVER_P99_MS: &str = "hand_over_p99_ms";

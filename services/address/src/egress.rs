@@ -1,4 +1,4 @@
-//! Decides for which destinations an egress claim applies. An egress claim is a fixed source
+//! Computes the destinations that an egress claim applies to. An egress claim is a fixed source
 //! address that selected pods share for their outgoing connections. The nodes build their NAT rules
 //! from this module's results, and `berthctl explain` describes the same results.
 //!
@@ -8,7 +8,7 @@
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The networks that contain all IPv4 and all IPv6 addresses, in this order.
+/// The networks `0.0.0.0/0` and `::/0`, in this order.
 pub const EVERYWHERE: [IpNet; 2] = [
     IpNet::new_assert(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
     IpNet::new_assert(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0),
@@ -70,8 +70,8 @@ fn add_rest(rest: &mut Vec<IpNet>, network: IpNet, removed: &[IpNet]) {
         rest.push(network);
         return;
     }
-    // Split the network in half, and recurse. It can be split, because it strictly contains a
-    // removed network and so has more than one address.
+    // Split the network in half, and recurse. The split is always possible: the network contains a
+    // smaller network from `removed`, so it has at least two addresses.
     let prefix_len = network.prefix_len() + 1;
     for end in [network.network(), network.broadcast()] {
         add_rest(rest, IpNet::new_assert(end, prefix_len).trunc(), &holes);

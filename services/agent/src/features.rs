@@ -51,9 +51,9 @@ const FEATURES: [Feature; 18] = [
     Feature(enis::reconcilers, NOTHING),
     Feature(clashes::reconcilers, NOTHING),
     Feature(firewall::reconcilers, berth_datapath::firewall::remove),
-    // The next two features need no removal function here, because the clean-up removes them
-    // earlier, in its first stage. It does so because their eBPF programs and nftables rules for
-    // Services would soon be outdated without an agent.
+    // The next two features need no removal function here, because the clean-up has already removed
+    // them in its first stage. They are removed early because their eBPF programs and nftables
+    // rules route Service traffic. Without an agent, they would soon use outdated endpoints.
     Feature(fast_path::reconcilers, NOTHING),
     Feature(services::reconcilers, NOTHING),
     Feature(bgp::reconcilers, bgp::remove),

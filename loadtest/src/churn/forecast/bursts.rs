@@ -7,25 +7,27 @@ use std::collections::BTreeMap;
 use super::to_ms;
 use crate::scenario::Churn;
 
-/// The assumed duration of the ADDs and DELs in one batch of a rollout.
+/// The time that the forecast assumes for the CNI calls (ADD and DEL) in one batch of a rollout.
 const BATCH_CALLS_MS: u64 = 10;
-/// The maximum number of bursts that describe one rollout. If a rollout needs more, several of its
-/// batches are merged into one burst. The rollout's peak is then still exact, but it appears to
-/// begin earlier and to end later.
+/// The maximum number of bursts that describe one rollout. A rollout replaces pods in batches, and
+/// each burst normally adds the pods of one batch. If that would exceed this limit, each burst adds
+/// several batches. The peak number of addresses is still exact, but the peak appears to begin
+/// earlier and to end later.
 const BURSTS_PER_ROLLOUT_MAX: u64 = 16;
 
 /// Identifies one of the pod or address counts that the simulation tracks over time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Counter {
-    /// The number of addresses of Jobs' pods, which run on random nodes. It includes released
-    /// addresses that cannot be reused yet (cooling addresses).
+    /// The number of addresses that Job pods use. These pods run on random nodes. The number
+    /// includes released addresses that cannot be reused yet (cooling addresses).
     JobAddresses,
     /// The number of running pods that belong to Jobs or to a replayed recording. A node drain
     /// evicts some of these pods, and their replacements need addresses.
     EvictablePods,
-    /// The addresses that rollouts need in addition to their Deployments' replicas.
+    /// The number of extra addresses that Deployments need during rollouts, beyond one per replica.
     SurgeAddresses,
-    /// The addresses that are known to be in the zone with this index.
+    /// The number of addresses in the zone with this index. Counts only the pods whose zone the
+    /// simulation tracks, such as Deployment pods.
     ZoneAddresses(usize),
 }
 
@@ -38,7 +40,8 @@ pub(super) struct Burst {
     pub(super) at_ms: u64,
     pub(super) length_ms: u64,
     pub(super) every_ms: Option<u64>,
-    /// The number of repetitions before `at_ms` whose pods still run when the scenario starts.
+    /// A repeating burst can have pods that are already running when the scenario starts. This is
+    /// the number of earlier repetitions that those pods come from.
     pub(super) standing: u64,
 }
 
@@ -84,10 +87,10 @@ pub(super) fn from_scenario(churn: &Churn, cooling_ms: u64) -> Vec<Burst> {
         let surge = u64::from(update.surge.of(deployment.replicas).max(1));
         let batches = replicas.div_ceil(surge);
         let batch_ms = to_ms(update.ready_seconds) + BATCH_CALLS_MS;
-        // A batch needs extra addresses from its start until its old pods' addresses can be reused.
-        // By then later batches may have started, so several batches overlap. The number of
-        // overlapping batches rises one by one at the start of the rollout, and falls one by one at
-        // its end.
+        // Each batch starts new pods and then stops old ones. Until the old pods' addresses can be
+        // reused, the batch needs extra addresses. Later batches can start during that time, so
+        // several batches overlap. The number of overlapping batches rises one by one as the
+        // rollout begins, and falls one by one as the rollout ends.
         let extra_ms = (batch_ms + termination_ms).saturating_add(cooling_ms);
         let overlapping = batches.min(extra_ms.div_ceil(batch_ms));
         let per_burst = overlapping.div_ceil(BURSTS_PER_ROLLOUT_MAX).max(1);

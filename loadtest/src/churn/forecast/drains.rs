@@ -1,5 +1,5 @@
-//! Tracks how drains move the Deployments' pods between the nodes. It stores the expected number of
-//! pods for each node.
+//! Tracks the expected number of Deployment pods on each node, as node drains move these pods
+//! around.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,11 +12,10 @@ pub(super) struct Nodes {
     schedulable: Vec<f64>,
     /// The schedulable nodes, in the order in which they will be drained.
     queue: VecDeque<usize>,
-    /// The drained nodes. Each entry has the time at which a node is uncordoned, and the node.
+    /// The drained nodes, as pairs of (time at which the node will be uncordoned, node index).
     cordoned: BTreeSet<(u64, usize)>,
-    /// The Deployments' pods on a schedulable node number `own_pods[node] + common_pods`. The count
-    /// is split in two so that a drain can add pods to every schedulable node just by increasing
-    /// `common_pods`.
+    /// The number of Deployment pods on a schedulable node is `own_pods[node] + common_pods`. With
+    /// this split, a drain can add pods to every schedulable node just by increasing `common_pods`.
     own_pods: Vec<f64>,
     common_pods: f64,
 }
@@ -25,17 +24,18 @@ pub(super) struct Nodes {
 #[derive(Clone, Default)]
 pub(super) struct Eviction {
     pub(super) drained_nodes: f64,
-    /// The number of Deployments' pods on the zone's drained nodes.
+    /// The number of Deployment pods on the zone's drained nodes.
     pub(super) pods: f64,
-    /// The number of Deployments' pods that move to the zone's nodes.
+    /// The number of Deployment pods that move to the zone's nodes.
     pub(super) arriving_pods: f64,
-    /// The zone's share of the nodes that remain schedulable.
+    /// The number of schedulable nodes in this zone after the drain, as a fraction of all
+    /// schedulable nodes.
     pub(super) remaining_share: f64,
 }
 
 impl Nodes {
-    /// Spreads the initial pods over the nodes in turn, as the real run's `Plan` does. Also returns
-    /// the number of initial pods in each zone. That number includes the pods with static
+    /// Assigns the initial pods to the nodes round-robin, as `Plan` does in a real load test. Also
+    /// returns the number of initial pods in each zone. That number includes the pods with static
     /// addresses, which never leave their zone.
     pub(super) fn new(churn: &Churn) -> (Self, Vec<f64>) {
         let zones = churn.zones();
@@ -85,8 +85,9 @@ impl Nodes {
             evictions[zone].drained_nodes += 1.0;
             evictions[zone].pods += self.own_pods[node] + self.common_pods;
         }
-        // Each evicted pod prefers a random node. If that node is cordoned, `Scheduler` places the
-        // pod on the next schedulable node, which is the first one in the queue.
+        // In a real load test, `Scheduler` picks a random node for each evicted pod. If that node
+        // is cordoned, the pod goes to the next schedulable node instead. Here, that is the first
+        // node in `queue`.
         let evicted: f64 = evictions.iter().map(|eviction| eviction.pods).sum();
         let per_node = evicted / self.zones.len() as f64;
         self.common_pods += per_node;

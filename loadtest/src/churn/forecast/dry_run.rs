@@ -1,8 +1,8 @@
-//! Steps through a scenario without servers, and records the peak number of addresses in each zone.
-//! It assumes that every request succeeds.
+//! Simulates a scenario without servers, and records the peak number of addresses in each zone. The
+//! simulation assumes that every request succeeds.
 //!
-//! Some pods arrive one by one at random times; the code calls them single pods. Their number is
-//! computed with a formula.
+//! Pods that arrive one by one at random times are called single pods. They are not simulated
+//! individually. A formula gives their number instead.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -13,9 +13,9 @@ use super::to_ms;
 use crate::churn::plan::{Kind, Plan, Replica, Step};
 use crate::scenario::Churn;
 
-/// A safety margin for the pods that arrive at random times or run on random nodes, in standard
-/// deviations. At any one moment, their number exceeds this margin with a probability of about
-/// 0.2%.
+/// A safety margin, in standard deviations. Some pods arrive at random times or run on random
+/// nodes, so the forecast adds this margin to their expected number. At any one moment, the real
+/// number exceeds that sum with a probability of about 0.2%.
 const STANDARD_DEVIATIONS: f64 = 3.0;
 /// A scenario can change the pods' arrival rate in stages. To find the peak, we compute the
 /// expected number of pods at this many evenly spaced times during the stages.
@@ -26,7 +26,7 @@ pub(super) struct Peaks {
     pub(super) zones: Vec<u64>,
     pub(super) cluster: f64,
     pub(super) assumes_peaks_coincide: bool,
-    /// The simulated time at which the dry run gave up, if it had too many steps.
+    /// If the simulation hit its step limit, this is the simulated time at which it stopped.
     pub(super) stopped_at_ms: Option<u64>,
 }
 
@@ -35,11 +35,12 @@ struct Zone {
     /// The fraction of all nodes that are in this zone. The zone gets the same fraction of the pods
     /// that arrive one by one at random times.
     share: f64,
-    /// The fraction of the Jobs' and rollouts' pods that run in this zone. We use the highest
-    /// fraction of all schedulable nodes that the zone has had so far. So the value rises when
-    /// another zone's nodes are drained.
+    /// The fraction of all Job and rollout pods that is assumed to run in this zone. It follows the
+    /// zone's share of the schedulable nodes, but never decreases. For example, it rises when
+    /// another zone's nodes are drained, and stays high after those nodes return.
     burst_share: f64,
-    /// The addresses that are known to be in this zone.
+    /// The number of addresses in this zone. Counts only the pods whose zone the simulation tracks,
+    /// such as Deployment pods.
     addresses: f64,
     peak: f64,
 }
@@ -53,11 +54,12 @@ pub(super) struct DryRun<'a> {
     job_addresses: f64,
     surge_addresses: f64,
     evictable_pods: f64,
-    /// The number of Deployments' pods that drains have moved to random nodes.
+    /// The number of Deployment pods that node drains have moved to random nodes.
     moved_pods: f64,
     /// The zone of each replayed pod that has an address.
     replayed: HashMap<Replica, usize>,
-    /// The time at which the last stage stops changing the arrival rate.
+    /// A scenario can change the pods' arrival rate in stages. This is the time at which the last
+    /// stage ends.
     stages_seconds: f64,
     /// The expected number of single pods (pods that arrive one by one at random times) in the
     /// steady state, long after the arrival rate has stopped changing.
@@ -122,9 +124,9 @@ impl<'a> DryRun<'a> {
     /// Runs the simulation up to `length_ms`, applying counter changes, node drains and the events
     /// of a replayed recording.
     ///
-    /// If that takes more than `steps_max` steps, stops early and returns the simulated time
-    /// reached. Replayed events are exempt from this limit, because the real run takes far longer
-    /// to perform them than the simulation does.
+    /// If the number of steps exceeds `steps_max`, stops early and returns the simulated time at
+    /// that point. Replayed events do not count as steps. They need no limit, because simulating
+    /// them takes very little time compared with the real load test.
     fn step_through(&mut self, length_ms: u64, steps_max: u64) -> Option<u64> {
         let churn = self.churn;
         let only_replay = Churn {
@@ -214,8 +216,8 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// Drains nodes. The evicted pods' replacements get addresses at once, while the evicted pods
-    /// keep theirs until they have terminated.
+    /// Drains nodes. Each replacement pod gets an address at once. Each evicted pod keeps its own
+    /// address until it has terminated.
     fn drain(&mut self, count: u32, down_seconds: f64, now_ms: u64) {
         let churn = self.churn;
         self.steps += u64::from(count) + self.zones.len() as u64;
@@ -281,11 +283,12 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// Returns each zone's peak.
+    /// Returns each zone's peak number of addresses.
     ///
-    /// If two zones have the same number of nodes, their peaks differ only by chance, such as the
-    /// order of the drains. So all such zones get the highest of their peaks. A replay is the
-    /// exception: its zones were recorded, so each zone keeps its own peak.
+    /// If two zones have the same number of nodes, their peaks differ only by chance. For example,
+    /// one zone happens to be drained first. So zones of equal size all get the highest peak among
+    /// them. A replay is the exception: the recording fixes each pod's zone, so each zone keeps its
+    /// own peak.
     fn zone_peaks(&self) -> Vec<u64> {
         let highest = |zone: &Zone| {
             let is_alike = |other: &&Zone| self.churn.replay.is_none() && other.share == zone.share;

@@ -11,11 +11,12 @@ use super::bursts::{Burst, Changes, Counter};
 use super::to_ms;
 use crate::scenario::Churn;
 
-/// The number of steps up to which workloads are simulated exactly. It keeps a forecast within
-/// about one second.
+/// The step budget for simulating workloads exactly. A workload that does not fit is assumed to be
+/// always at its peak. With this budget, a forecast takes at most about one second.
 const EXACT_STEPS_MAX: f64 = 2e6;
 
-/// The time that a forecast simulates, and the changes that Jobs and rollouts make during it.
+/// The span of time that a forecast simulates. Also holds the changes that Jobs and rollouts make
+/// to the pod and address counts during that span.
 pub(super) struct Period {
     pub(super) length_ms: u64,
     pub(super) changes: Changes,
@@ -43,10 +44,9 @@ impl Period {
         let mut cost = Cost::without_bursts(churn, cooling_ms);
         let mut changes = Changes::default();
         let mut assumes_peaks_coincide = false;
-        // Begin with the longest interval, so that the most frequent workloads are the ones left
-        // over if the step limit is reached. Those are assumed to be always at their peak. The
-        // error is smallest for a frequent workload, because it probably does peak while the others
-        // run.
+        // Add the workloads that repeat least often first. If a workload no longer fits in the step
+        // budget, we assume that it is always at its peak. That assumption is most accurate for a
+        // frequent workload, which probably does reach its peak while the other workloads run.
         for (every_ms, group) in by_interval.into_iter().rev() {
             let mut own = Changes::default();
             for burst in &group {
@@ -72,7 +72,8 @@ impl Period {
 }
 
 impl Cost {
-    /// Returns the cost of simulating the scenario's stages, replay and drains.
+    /// Returns the cost of simulating the scenario without its Jobs and rollouts. That leaves the
+    /// changes of the arrival rate, the replayed recording and the node drains.
     fn without_bursts(churn: &Churn, cooling_ms: u64) -> Self {
         let linger_ms = to_ms(churn.termination_seconds).saturating_add(cooling_ms);
         let replay_seconds = churn.replay.as_ref().map_or(0, |_| churn.seconds);
@@ -124,8 +125,8 @@ impl Cost {
 /// and never subtracts it. All the bursts repeat every `every_ms`, which is `u64::MAX` if they do
 /// not repeat.
 fn add_constant_peaks(changes: &mut Changes, group: &[Burst], every_ms: u64) {
-    // Fold all repetitions into one interval. A burst that crosses the end of the interval is
-    // already running at the start of the interval.
+    // The pattern repeats, so it is enough to find the peak within one interval. A burst that runs
+    // past the end of the interval wraps around, and also counts as running at the start.
     let mut by_counter = BTreeMap::<Counter, BTreeMap<u64, f64>>::new();
     for burst in group {
         let amounts = by_counter.entry(burst.counter).or_default();

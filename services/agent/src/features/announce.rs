@@ -47,11 +47,12 @@ pub struct Parts {
     pub egress_claims: &'static dyn EgressAddresses,
 }
 
-/// Supplies the announcer with the addresses of egress claims (fixed source addresses for selected
-/// pods).
+/// Tells the [`Announcer`] which egress addresses to announce. An egress address is a fixed source
+/// address for selected pods.
 pub trait EgressAddresses: Sync {
-    /// Returns the egress addresses that this node should announce now. Each maps to its handover
-    /// number, which tells routers to prefer the node that was chosen last.
+    /// Returns the egress addresses that this node should announce now. Each address maps to its
+    /// handover number, a counter that grows whenever the address moves to another node. A higher
+    /// number gives a better BGP route, so routers prefer the node that was chosen last.
     fn announced(&self) -> BTreeMap<IpAddr, u32>;
 
     /// Returns the name of the egress claim that has this address.

@@ -7,9 +7,9 @@ use berth_datapath::clashes::{Clashes, Subnets, Use};
 use super::Parts;
 use crate::runner::Reconciler;
 
-/// The time between checks. We poll instead of reacting to the kernel's notifications, because a
-/// routing daemon may change routes constantly. If the routing tables are large, the reconciler's
-/// runner waits longer than this.
+/// The minimum time between checks. The pause is longer if large routing tables make a check slow.
+/// We poll instead of reacting to the kernel's notifications, because a routing daemon might change
+/// routes constantly.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {

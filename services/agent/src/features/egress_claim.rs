@@ -58,8 +58,8 @@ pub struct EgressClaims {
     /// then ask the servers for its egress settings, even if the cluster no longer has any egress
     /// claim.
     is_file_lost: AtomicBool,
-    /// True if some open connections may have the wrong source address, and must be ended. The flag
-    /// is cleared only once that has succeeded, so a failed attempt is retried.
+    /// True if the agent still has to end the open connections whose source address is outdated.
+    /// The flag is cleared only after they have been ended, so a failed attempt is retried.
     needs_sweep: AtomicBool,
 }
 
@@ -198,9 +198,9 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
     Ok(())
 }
 
-/// Writes `claims` to the kernel, together with the node's current networks. `claims` must have
-/// been decoded from the leader's assignments that are currently applied. Returns false if the NAT
-/// table could not be updated (see [`write_change`]).
+/// Writes `claims` to the kernel, together with the node's current networks. `claims` must come
+/// from the current value of `EgressClaims::applied`. Returns false if the NAT table could not be
+/// updated (see [`write_change`]).
 fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressClaim]) -> Result<bool, Error> {
     let orders = parts.egress_claims.applied.borrow().clone();
     let change = Change {
@@ -211,9 +211,11 @@ fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressClaim]) -> Re
     write_change(parts, routes, change)
 }
 
-/// Writes the egress routes and then the pods' NAT table, and ends the connections that no longer
-/// have the right source. The routes come first, so that replies to the first translated connection
-/// can be routed. Returns false if the NAT table could not be updated and was left as it was.
+/// Writes the egress routes, and then the pods' NAT table. Finally ends the connections whose
+/// source address is now wrong. The routes come first, so that reply packets can be routed as soon
+/// as the NAT rules take effect.
+///
+/// Returns false if the NAT table could not be updated and still has its old rules.
 fn write_change(parts: &Parts, routes: &mut EgressRoutes, change: Change) -> Result<bool, Error> {
     let Change {
         claims,

@@ -46,10 +46,10 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         let mut scope = parts.links.read(Node::nat_bypass_scope);
         scope.nodes = parts.cluster.mirror().state.node_addresses().collect();
         if parts.services.replaces_kube_proxy() {
-            // Turn the bypass off. It decides what is safe to skip without looking at Berth's own
-            // nftables tables, so a connection to a Service's external IP could skip Berth's
-            // Service rules. Besides, its purpose is to skip kube-proxy's long list of rules, which
-            // Berth is replacing here.
+            // Turn the bypass off, for two reasons. First, the bypass does not look at Berth's own
+            // nftables tables when it decides which connections can skip NAT. So a connection to a
+            // Service's external IP could miss Berth's Service rules. Second, the bypass exists to
+            // skip kube-proxy's long list of rules, and Berth replaces kube-proxy on this node.
             scope = Scope::default();
         }
         if let Some(bypass) = bypass.lock().as_mut() {

@@ -1,6 +1,6 @@
-//! Load-balances Kubernetes Services. This module keeps two translators supplied with the current
-//! Services:
-//! - the eBPF programs of DataPath V2, which replace a Service's address at the socket, and
+//! Load-balances Kubernetes Services. Two mechanisms translate a Service's address to an endpoint's
+//! address, and this module keeps both up to date:
+//! - the eBPF programs of DataPath V2, which replace the address at the socket, and
 //! - the Service table in nftables, which replaces kube-proxy.
 
 mod choice;
@@ -41,18 +41,18 @@ pub struct Services {
     started_at_ms: u64,
     udp_is_stranded: watch::Sender<()>,
     mode: ReplaceKubeProxy,
-    /// True if Berth is the node's only pod network. Otherwise another plugin may be replacing
-    /// kube-proxy. In that case `--replace-kube-proxy auto` does not replace kube-proxy, and a
-    /// missing kube-proxy is not reported.
+    /// True if Berth is the node's only pod network. If false, another network plugin might already
+    /// be replacing kube-proxy. So the agent then treats `--replace-kube-proxy auto` as `off`, and
+    /// does not report a missing kube-proxy.
     is_responsible: bool,
-    /// True if the Helm chart has started this agent, which shows that it runs in Kubernetes.
+    /// True if this agent was installed by the Helm chart, and so is known to run in Kubernetes.
     is_from_chart: bool,
     proxies: Mutex<Proxies>,
     /// Whether the node should have Berth's nftables table for Services, which replaces kube-proxy.
     /// `None` until that has been decided.
     wants_table: watch::Sender<Option<bool>>,
-    /// True once the Service table's reconciler has had its first round, in which it takes over the
-    /// table of an earlier agent process.
+    /// True once the reconciler of the nftables table for Services has run for the first time. That
+    /// first run takes over any table that an earlier agent process left behind.
     has_resumed: watch::Sender<bool>,
     /// The Service addresses (frontends) that have changed since the nftables table for Services
     /// was last written.
@@ -122,12 +122,14 @@ impl Services {
         }
     }
 
-    /// Returns true if this node may need the servers' stream of Services.
+    /// Returns true if this node might need Service updates from the servers. That is the case if
+    /// it has the eBPF programs for Services, or is allowed to replace kube-proxy.
     pub fn may_translate(&self) -> bool {
         self.kernel.is_some() || self.mode != ReplaceKubeProxy::Off
     }
 
-    /// Returns true if kube-proxy takes over when this node's Service data is outdated.
+    /// Returns true if kube-proxy is this node's only Service proxy. If Berth's copy of the
+    /// Services becomes outdated, kube-proxy can then handle the traffic instead.
     pub fn falls_back_to_kube_proxy(&self) -> bool {
         let proxies = self.proxies();
         proxies.has_kube_proxy && !proxies.has_table
@@ -138,7 +140,8 @@ impl Services {
         self.proxies().has_table
     }
 
-    /// Returns true if the settings or an earlier run show that this node should receive Services.
+    /// Returns true if the agent expects the servers to send Services. It infers this from its
+    /// settings, or from an existing nftables table for Services.
     fn expects_updates(&self) -> bool {
         self.kernel.is_some()
             || self.mode == ReplaceKubeProxy::On
@@ -154,8 +157,9 @@ impl Services {
         *self.proxies.lock()
     }
 
-    /// Applies `change` to the record of which Service proxies the node has (kube-proxy, or Berth's
-    /// nftables table). Then tells the eBPF programs whether the node has any proxy.
+    /// Calls `change` to update [`Proxies`], which records whether the node has kube-proxy and
+    /// Berth's nftables table. Then tells the eBPF programs whether the node has at least one of
+    /// the two.
     fn change_proxies(&self, change: impl FnOnce(&mut Proxies)) -> Result<(), Error> {
         let proxies = &mut *self.proxies.lock();
         change(proxies);
@@ -184,7 +188,7 @@ impl Services {
         changes
     }
 
-    /// Applies the Services that are saved on disk, unless the servers have already sent theirs.
+    /// If the servers have not sent a snapshot of the Services yet, applies the copy saved on disk.
     fn restore(&self) {
         let saved = self.saved.lock();
         if !self.catalog.lock().has_snapshot

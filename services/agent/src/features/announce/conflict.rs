@@ -15,10 +15,10 @@ use crate::kernel::neighbour::{self, NeighbourMessage, Probe};
 #[derive(Clone, Debug)]
 pub struct Conflict {
     pub address: IpAddr,
-    /// The host's MAC. All zeros if the address belongs to a known node or router that did not
-    /// answer the probe.
+    /// The host's MAC. A known node or router counts as a conflict even if it does not answer the
+    /// probe. In that case the MAC is all zeros.
     pub mac: Mac,
-    /// Describes the host for messages: a node's name, "this node's router", or else the MAC.
+    /// The host as shown in messages: a node's name, "this node's router", or else the MAC.
     pub host: String,
     /// True if the conflict may not be real, because the only answer came from a cluster node's
     /// MAC. A load balancer on that node may be using the address. Or a switch may have answered
@@ -31,9 +31,10 @@ pub struct Conflict {
 pub struct Check {
     /// How long a probe waits for an answer. `None` if probing is disabled.
     pub wait: Option<Duration>,
-    /// True if the address can move between nodes, so that another node may still answer for it.
+    /// True if the address is static, which means that it can move between nodes. The node that had
+    /// the address before might still answer probes for it.
     pub is_static: bool,
-    /// True if hosts outside the cluster may share the address's subnet.
+    /// True if the address's subnet can also contain hosts that are not part of the cluster.
     pub is_shared: bool,
 }
 
@@ -98,8 +99,8 @@ fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) ->
     if !first.may_be_stale {
         return Some(first);
     }
-    // The first answer may have come from a switch's cache, which is faster than a host that really
-    // has the address. Probe again, ignoring that MAC.
+    // The first answer may have come from a switch's cache. A switch answers faster than a real
+    // host, so its answer could hide a real conflict. Probe again, and ignore that MAC.
     stale.push(first.mac.0);
     ask(&stale).or(Some(first))
 }

@@ -82,9 +82,10 @@ impl Check {
                     .contains(&SocketAddr::new(source, ping.identifier))
             };
             if !is_answered(ping.address) && is_answered(ping.hop.own) {
-                // The ping also goes unanswered if another host uses the egress address. That is
-                // not this node's fault, and the nodes that announce the address already report it.
-                // So report a fault only if there is no such conflict.
+                // The ping from the egress address got no answer. That can also happen because
+                // another host uses the same address. Such a conflict is not this node's fault, and
+                // the announcing nodes already report it. So rule out a conflict before reporting a
+                // fault.
                 if find_conflict(parts.cluster, &parts.kernel.dad, ping.address).is_none() {
                     found.push(not_accepted(&ping));
                 }

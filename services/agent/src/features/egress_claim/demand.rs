@@ -28,15 +28,16 @@ use crate::runner::{Reconciler, USUAL_INTERVAL};
 /// How often the counters of new connections are read. A burst of connections is noticed within
 /// this time.
 const POLL_EVERY: Duration = Duration::from_millis(250);
-/// After a pass over the conntrack table, the next one waits this many times as long as the pass
-/// took. That limits the processor time on a node with many connections.
+/// The minimum pause after a pass over the conntrack table, as a multiple of that pass's duration.
+/// The pause limits the CPU use on a node with many connections.
 const PAUSE_FACTOR: u32 = 4;
 /// How long nearly all of the node's source ports must stay in use before a problem is reported.
 /// The leader normally grants more ports within a second.
 const LOW_AFTER: Duration = Duration::from_secs(10);
-/// How long the node keeps requesting its peak number of ports after the need has dropped. A burst
-/// of connections stalls when it runs out of ports. Without this delay, the leader would conclude
-/// that the burst is over.
+/// How long the node keeps requesting its peak number of ports after the measured need has dropped.
+/// When a burst of connections runs out of ports, the burst stalls, and the measured need can drop.
+/// If the node then requested fewer ports, the leader would wrongly conclude that the burst is
+/// over.
 const PEAK_KEPT_FOR: Duration = Duration::from_secs(4);
 
 /// The results of the latest measurement.
@@ -55,25 +56,26 @@ struct Meter {
     uncounted: BTreeMap<String, u64>,
     /// When the first of the connections in `uncounted` was noticed.
     uncounted_since: Option<Instant>,
-    /// Maps each claim to its highest recent number of wanted ports, and when that was computed.
+    /// Maps each claim to the most ports that the node has recently requested, and the time of that
+    /// peak.
     peaks: BTreeMap<String, (u32, Instant)>,
     /// The port ranges that were closed to new connections when the conntrack table was last read.
     closed_blocks: Vec<PortBlock>,
     /// When the last pass over the conntrack table ended, and how long it took.
     last: Option<(Instant, Duration)>,
-    /// Maps each claim that has almost no free source ports to the time at which that began.
+    /// For each claim that is almost out of source ports, the time at which the shortage began.
     low_since: BTreeMap<String, Instant>,
 }
 
 impl Usage {
-    /// Subscribes to the node's report to the leader: how many ports it wants for each claim, and
-    /// which port ranges it can give back.
+    /// Subscribes to the port usage that the node reports to the leader. For each claim, the report
+    /// says how many ports the node wants, and which port ranges the node can give back.
     pub fn demands(&self) -> watch::Receiver<Vec<PortDemand>> {
         self.demands.subscribe()
     }
 
-    /// Sets `free_eighths` from the latest measurement, in each port range of `claims` that is open
-    /// for new connections.
+    /// Records in `claims` how much of each port range is free (`free_eighths`), according to the
+    /// latest measurement. Updates only the ranges that are open for new connections.
     pub fn add_free_ports(&self, claims: &mut [EgressClaim]) {
         let censuses = self.censuses.lock();
         for claim in claims {
@@ -85,9 +87,9 @@ impl Usage {
         }
     }
 
-    /// Stops reporting any port range as unused until the conntrack table has been read again. Call
-    /// this when applying new assignments from the leader, because they may reopen such a range for
-    /// new connections.
+    /// Clears the list of unused port ranges in the node's report to the leader. The next pass over
+    /// the conntrack table fills the list again. Call this when applying new assignments from the
+    /// leader, because they might reopen an unused range for new connections.
     pub fn forget_empty_blocks(&self) {
         self.demands.send_modify(|demands| {
             for demand in demands {
@@ -242,8 +244,8 @@ impl Meter {
     }
 }
 
-/// Counts the used source ports of each claim for which this node has been granted ports. Blocks
-/// the thread.
+/// Counts the source ports in use for each claim. Skips a claim if the leader has granted this node
+/// none of its ports. Blocks the thread.
 fn count(claims: &[EgressClaim]) -> Result<BTreeMap<String, Census>, Error> {
     let with_blocks = claims.iter().filter(|claim| !claim.ports.own.is_empty());
     let mut counters = Vec::from_iter(with_blocks.map(|claim| (claim, Counter::default())));

@@ -51,11 +51,12 @@ const MISSES: usize = 3;
 /// The maximum number of other nodes that an announcer probes before it concludes that it is cut
 /// off from the network.
 const WITNESSES_MAX: usize = 8;
-/// How long the second probe of a conflict check waits, so that a slow host can answer it.
+/// The minimum time that the second probe for an address conflict waits for an answer. It is long
+/// enough for a slow host.
 const SLOW_HOST_ANSWERS_WITHIN: Duration = Duration::from_millis(200);
 
-/// The nodes that may announce an egress claim's address, in order of preference, and this node's
-/// position in that list.
+/// The announcers of an egress claim: the nodes that are allowed to announce its address, in order
+/// of preference. Also holds this node's position in that list.
 #[derive(Clone)]
 struct Announcers {
     all: Vec<AnnouncerNode>,
@@ -72,8 +73,9 @@ struct AnnouncerNode {
 struct Election {
     elections: BTreeMap<String, ClaimElection>,
     witnesses: Witnesses,
-    /// The addresses that this node is listed to announce, but has not yet found free of conflicts,
-    /// as last saved to disk by the module [`withheld`].
+    /// A copy of the list that the [`withheld`] module last saved to disk. The list has the
+    /// addresses that this node is assigned to announce, but that have not passed the conflict
+    /// check yet.
     withheld: BTreeSet<IpAddr>,
 }
 
@@ -81,16 +83,17 @@ struct Election {
 struct RoundContext<'a> {
     parts: &'a Parts,
     now_ms: u64,
-    /// True if the timer started this round, and false if an event did. Only the timer's rounds
-    /// send ARP or ND requests and count the unanswered ones. Otherwise a burst of events would
-    /// shorten the time that another node has to answer.
+    /// True if the timer started this round, and false if an event did. The node sends ARP or ND
+    /// requests, and counts the missing answers, only in rounds that the timer started. Otherwise a
+    /// burst of events would leave another node too little time to answer.
     is_tick: bool,
     tunnel: Tunnel,
     /// The addresses that the node announced before this round.
     announced: BTreeSet<IpAddr>,
     /// The addresses that need no further conflict check.
     cleared: BTreeSet<IpAddr>,
-    /// Caches the interface on which each subnet is announced, so that it is read once per round.
+    /// Maps each subnet to the interface on which its addresses are announced. This cache avoids
+    /// reading an interface more than once per round.
     segments: BTreeMap<IpNet, Segment>,
     witnesses: &'a mut Witnesses,
 }
@@ -212,7 +215,8 @@ impl RoundContext<'_> {
         Ok(self.segments.get(&subnet).cloned())
     }
 
-    /// Describes the first of these links on which no host answers this node, if there is one.
+    /// Looks for a link in `segments` on which this node gets no answer from any host. Returns an
+    /// error message about the first such link.
     fn find_silent_link(&mut self, segments: &BTreeMap<IpAddr, Segment>) -> Option<String> {
         let mut all = segments.iter();
         let (_, silent) = all.find(|(address, segment)| {
@@ -263,11 +267,12 @@ fn is_on_link(cluster: &Cluster, address: IpAddr) -> bool {
     outside.is_some_and(|(_, outside)| outside.announce == Announce::Link)
 }
 
-/// Returns the unrelated host that already uses the egress address, if any. Blocks the thread.
+/// Checks whether another host already uses the egress address, and returns that host. Blocks the
+/// thread.
 ///
-/// This is the same check as for a pod's static address. If the check finds no host, it is repeated
-/// with a longer wait. An answer from a cluster node's MAC is ignored, because it comes from
-/// another node that announces the address, or from a switch's cache.
+/// This is the same check as for a pod's static address. If the first probe finds no host, a second
+/// probe waits longer. An answer from a cluster node's MAC is not a conflict. Such an answer comes
+/// from another node that announces the address, or from a switch's cache.
 pub fn find_conflict(cluster: &Cluster, dad: &Dad, address: IpAddr) -> Option<Conflict> {
     let longer = dad.wait.map(|wait| wait.max(SLOW_HOST_ANSWERS_WITHIN));
     let found = [dad.wait, longer].into_iter().find_map(|wait| {

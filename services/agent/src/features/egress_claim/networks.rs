@@ -1,6 +1,8 @@
-//! Tracks the destinations for which pods do not use their egress claim's address as the source.
-//! These are the addresses of all nodes, and the networks that are directly connected to this node.
-//! The networks on the uplink and on the link where the claim is announced are not included.
+//! Tracks the destinations that are exempt from egress claims. A pod's connection to such a
+//! destination does not get the claim's address as its source.
+//!
+//! The addresses of all nodes are exempt. So are this node's directly connected networks, unless
+//! they are on the uplink or on the link where the claim's address is announced.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,10 +16,10 @@ use crate::features::Parts;
 use crate::pods::record;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
-/// The maximum number of addresses, and of networks, in one report to the leader.
+/// The maximum length of the address list and of the network list in one report to the leader.
 const REPORTED_MAX: usize = 256;
 
-/// Creates the reconciler that follows the node's addresses and routes.
+/// Creates the reconciler that tracks changes to the node's addresses and routes.
 pub fn reconciler(parts: &'static Parts) -> Reconciler {
     let task = "report the node's addresses for egress claims";
     let mut has_links = false;
@@ -69,7 +71,7 @@ pub fn node_addresses(parts: &Parts, orders: &NodeEgress) -> BTreeSet<IpAddr> {
     all
 }
 
-/// Returns the claims with their connected networks filled in.
+/// Returns copies of the claims, with `connected` set to the node's directly connected networks.
 pub fn with_connected(parts: &Parts, claims: &[EgressClaim]) -> Vec<EgressClaim> {
     let complete = |claim: &EgressClaim| EgressClaim {
         connected: connected(parts, claim),
@@ -93,11 +95,12 @@ fn to_report(items: &[impl ToString]) -> Vec<String> {
     first.map(ToString::to_string).collect()
 }
 
-/// Returns this node's addresses that the other nodes do not know from its registration.
+/// Returns this node's additional addresses, which it did not list when it registered. The node
+/// reports them through the leader, so that other nodes do not apply egress claims to connections
+/// to these addresses.
 ///
-/// The addresses that lie within an egress claim's destinations come first, because the report to
-/// the leader may be truncated. Only those addresses must be reported, so that other nodes do not
-/// apply the claim to them.
+/// That only matters for an address within a claim's destinations. Such addresses come first in the
+/// result, because a long report is truncated.
 fn further_addresses(parts: &Parts, claims: &[EgressClaim]) -> Vec<IpAddr> {
     let mut known = BTreeSet::from_iter(parts.cluster.mirror().state.node_addresses());
     known.extend(claims.iter().flat_map(|claim| &claim.addresses));
@@ -116,9 +119,9 @@ fn is_covered(hosts: &[IpNet], address: IpAddr) -> bool {
     hosts.iter().any(|network| network.contains(&address))
 }
 
-/// Returns the networks that are directly connected to this node. Leaves out the networks on the
-/// uplink, and those on the links where the claim's address is announced. Returns an empty list if
-/// the claim selects no pod on this node.
+/// If the claim selects a pod on this node, returns the node's directly connected networks. Leaves
+/// out the networks on the uplink and on the links where the claim's address is announced. If the
+/// claim selects no pod here, returns an empty list.
 fn connected(parts: &Parts, claim: &EgressClaim) -> Vec<IpNet> {
     if claim.pods.is_empty() {
         return Vec::new();

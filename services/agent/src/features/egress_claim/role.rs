@@ -16,17 +16,18 @@ use crate::pods::record;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     pub(super) can_announce: BTreeSet<String>,
-    /// The names of the claims whose addresses are all announced by this node.
+    /// The names of the claims that this node announces. A dual-stack claim is included only if the
+    /// node announces both of its addresses.
     pub(super) announcing: BTreeSet<String>,
     /// The addresses that the node announces. An address is left out while another host uses it. So
     /// for a dual-stack claim, the set may hold just one of the two addresses.
     pub(super) addresses: BTreeSet<IpAddr>,
-    /// The addresses that need no further conflict check, because the node has found them free or
-    /// knows that their claim already uses them. If another host later takes such an address, the
-    /// node reports the conflict but keeps announcing.
+    /// The addresses that need no further conflict check. Either a check found no other host on the
+    /// address, or the claim is known to be using the address already. If another host later takes
+    /// such an address, the node reports the conflict but keeps announcing.
     pub(super) cleared: BTreeSet<IpAddr>,
-    /// The claims that the node cannot announce, because it gets no answer from any host on the
-    /// link where their addresses belong.
+    /// The claims that the node cannot announce because its link seems dead: no host on that link
+    /// answers the node.
     pub(super) with_silent_link: BTreeSet<String>,
     /// Maps a claim's name to a message about another host that is using the claim's address.
     pub(super) conflicts: BTreeMap<String, String>,
@@ -48,7 +49,7 @@ impl Role {
         }
     }
 
-    /// Sets the addresses that the node announces, and derives the claims that it announces.
+    /// Sets the addresses that the node announces, and updates `announcing` to match.
     pub(super) fn announce(&mut self, addresses: BTreeSet<IpAddr>, claims: &[EgressAssignment]) {
         let announced = claims.iter().filter(|claim| {
             let own = record::addresses(&claim.addresses);
@@ -69,8 +70,9 @@ impl Role {
 }
 
 impl EgressAddresses for EgressClaims {
-    /// Returns the addresses to announce. An address is left out as soon as the servers remove this
-    /// node from the address's list of announcers, without waiting for the next election round.
+    /// Returns the addresses to announce. If the servers have removed this node from an address's
+    /// list of announcers, that address is left out. So the removal takes effect before the next
+    /// election round.
     fn announced(&self) -> BTreeMap<IpAddr, u32> {
         let announced = self.role.borrow().addresses.clone();
         let mut all = BTreeMap::new();

@@ -49,9 +49,9 @@ pub async fn run(parts: &'static Parts, client: Client) {
             continue;
         };
         if applied.claims.is_empty() {
-            // Read the node's links here, because the first report needs them, and the reconciler
-            // that normally reads them is idle until there is a claim. We can ignore an error,
-            // because that reconciler will report it.
+            // The first report to the leader needs the node's links, so read them here. The
+            // reconciler that normally reads them is idle until there is a claim. We can ignore an
+            // error, because that reconciler will report it.
             drop(spawn_blocking(|| networks::read_links(parts)).await);
         }
         let mut request = SyncEgressRequest {

@@ -1,5 +1,5 @@
-//! Decides whether the agent replaces kube-proxy, and reports a node on which nothing translates
-//! Services. This module does no I/O.
+//! Decides whether the agent replaces kube-proxy. Also reports a problem if the node has neither a
+//! running kube-proxy nor a replacement. This module does no I/O.
 
 use berth_conventions::reason::Reason;
 use berth_datapath::Problem;
@@ -9,10 +9,11 @@ use crate::arguments::ReplaceKubeProxy;
 /// How long Berth keeps its own nftables table for Services after kube-proxy's first rules have
 /// appeared. We wait because kube-proxy may write the rules for the second IP family later.
 const HANDOVER_MS: u64 = 5_000;
-/// How long a node may lack kube-proxy before that is reported. After a reboot, kube-proxy may
-/// start later than the agent.
+/// How long the agent waits before it reports that kube-proxy is missing. After a reboot,
+/// kube-proxy can start later than the agent.
 const ABSENT_REPORTED_AFTER_MS: u64 = 10_000;
-/// How long kube-proxy may be stopped before its rules are reported as outdated.
+/// How long the agent waits after kube-proxy has stopped, before it reports kube-proxy's rules as
+/// outdated.
 const STOPPED_REPORTED_AFTER_MS: u64 = 60_000;
 
 /// The state of kube-proxy on this node.
@@ -22,7 +23,7 @@ pub enum KubeProxy {
     /// kube-proxy runs, but has not written its rules yet.
     Starting,
     Present,
-    /// kube-proxy's rules are in the kernel, but it does not run.
+    /// kube-proxy is not running, but its rules are still in the kernel.
     Stopped,
 }
 

@@ -24,9 +24,10 @@ use crate::runner::{Cause, Reconciler};
 
 /// The port on which kube-proxy reports the health of the node.
 const NODE_HEALTH_PORT: u16 = 10256;
-/// How often to check whether kube-proxy is starting, while the agent listens on a Service's
-/// health-check port. The agent must free these ports quickly, because kube-proxy binds them right
-/// after its first sync. If that fails, kube-proxy retries only when a Service changes.
+/// While the agent listens on a Service's health-check port, it checks this often whether
+/// kube-proxy is starting. The agent must then free the port quickly, because kube-proxy binds it
+/// right after its first sync. If the port is still taken, kube-proxy retries only when a Service
+/// changes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The header from which some load balancers read a node's weight.
 const WEIGHT_HEADER: &str = "x-load-balancing-endpoint-weight";
@@ -38,7 +39,7 @@ pub struct Health {
     pub is_current: bool,
     pub checked_at: SystemTime,
     pub is_node_being_deleted: bool,
-    /// Maps each health-check port to its Service's `NAMESPACE/NAME`, and to the number of that
+    /// Maps each health-check port to a pair: the Service's `NAMESPACE/NAME`, and the number of the
     /// Service's ready endpoints on this node.
     pub checks: BTreeMap<u16, (Arc<str>, usize)>,
 }
@@ -60,9 +61,9 @@ pub fn reconciler(health: &'static SharedHealth) -> Reconciler {
         if !ports.is_empty() && is_kube_proxy_listening() {
             ports.clear();
         }
-        // Poll quickly only if a Service's port is open. For the node's port alone, it is enough
-        // that this reconciler runs after each round of the reconciler that writes the nftables
-        // table.
+        // Poll quickly only if a Service's health-check port is open. The node's own health port
+        // needs no polling. This reconciler also runs after each round of the Service table's
+        // reconciler, and that is often enough.
         round.interval = (ports.len() > 1).then_some(LOOK_EVERY);
         ports.sort_unstable();
         servers.retain(|port, _| ports.binary_search(port).is_ok());

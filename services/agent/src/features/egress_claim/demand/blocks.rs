@@ -6,9 +6,10 @@ use std::ops::RangeInclusive;
 use berth_datapath::{EgressPorts, OpenPorts};
 use berth_proto::v1::{EgressAssignment, PortBlock};
 
-/// Sorts an egress claim's port ranges into those of `node` and those of other nodes. Also works
-/// out which of the node's ports are open for new connections. Each open range is marked as
-/// completely free, because its use is measured separately.
+/// Splits an egress claim's port ranges into two groups: the ranges of `node`, and the ranges of
+/// other nodes. Also computes which ports of `node` are open for new connections. Each open range
+/// is marked as completely free for now. `Usage::add_free_ports` fills in the measured use
+/// afterwards.
 pub fn decode(assignment: &EgressAssignment, node: &str) -> EgressPorts {
     let mut ports = EgressPorts::default();
     for block in &assignment.blocks {

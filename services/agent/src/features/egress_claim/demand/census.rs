@@ -1,8 +1,8 @@
-//! Counts which source ports of an egress claim this node's connections use. This module does no
-//! I/O.
+//! Counts the source ports that this node's connections use on an egress claim's address. This
+//! module does no I/O.
 //!
-//! Connections to different destinations can share a source port. So the ports run out only for the
-//! destination that has the most connections.
+//! Connections to different destinations can share a source port. So the destination with the most
+//! connections determines how many ports the node needs.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -17,12 +17,13 @@ const CELL_PORTS: u32 = 32;
 /// The smallest non-zero result of [`Census::wanted_ports`]. It is chosen so that doubling it five
 /// times gives 2,016, the default size of the first port range that a node is granted.
 const WANTED_MIN: u32 = 63;
-/// A node that expects to use at most this many ports asks for at least twice as many. A busier
-/// node asks for a proportionally smaller margin, to leave ports for other nodes.
+/// The limit up to which a node requests at least twice the ports that it expects to use. Above
+/// this limit, the node adds a smaller percentage, to leave ports for other nodes.
 const DOUBLED_UP_TO: u32 = 8_064;
 
-/// If the number of used ports grows by at least this much between two measurements, the node
-/// assumes that it will keep growing at that rate for `LOOK_AHEAD`.
+/// The threshold for fast growth, in additional ports used between two measurements. At or above
+/// this threshold, the node assumes that the growth will continue at the same rate for
+/// `LOOK_AHEAD`.
 ///
 /// A very busy node then gets all the ports it needs at once, instead of exhausting one range after
 /// another. An exhausted range delays new connections for a minute, because the destination server
@@ -30,8 +31,8 @@ const DOUBLED_UP_TO: u32 = 8_064;
 const FAST_GROWTH_PORTS: u32 = 500;
 const LOOK_AHEAD: Duration = Duration::from_secs(10);
 
-/// An IP protocol number and a destination. Connections to different targets can use the same
-/// source port.
+/// The target of a connection: an IP protocol number and a destination. Connections to different
+/// targets can use the same source port.
 type Target = (u8, SocketAddr);
 
 /// Collects the connections of one claim during a pass over the conntrack table.
@@ -46,8 +47,8 @@ pub struct Counter {
 /// The use of one claim's ports, as counted in one pass over the conntrack table.
 #[derive(Clone, Debug, Default)]
 pub struct Census {
-    /// Maps each cell (a group of 32 consecutive ports) to the number of its ports that the cell's
-    /// busiest destination uses. Unused cells have no entry.
+    /// The number of used ports in each cell (a group of 32 consecutive ports). Only the
+    /// destination that uses the most ports in the cell is counted. Unused cells have no entry.
     cells: HashMap<u32, u32>,
     /// The destination that uses the most ports.
     pub busiest: Option<SocketAddr>,
@@ -136,8 +137,8 @@ impl Census {
         parts
     }
 
-    /// Returns an upper bound for the number of ports in `first..=last` that any single destination
-    /// uses.
+    /// Estimates how many ports in `first..=last` the busiest destination in that range uses. The
+    /// estimate can be too high, but never too low.
     fn used_between(&self, first: u32, last: u32) -> u32 {
         let cells = first / CELL_PORTS..=last / CELL_PORTS;
         cells.filter_map(|cell| self.cells.get(&cell)).sum()

@@ -13,19 +13,23 @@ use crate::features::egress_claim::orders;
 use crate::pods::record;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
-/// How long this node's BGP sessions may be down before it reports that it can no longer announce
-/// an egress address. This is long enough to reopen the sessions after a restart.
+/// The grace period after this node's BGP sessions go down. When it ends, the node tells the leader
+/// that it can no longer announce the egress address. The period is long enough to reopen the
+/// sessions after a restart.
 const BGP_GRACE_MS: u64 = 20_000;
-/// How long this node's link may be unusable before it reports that it can no longer announce an
-/// egress address. The delay does not slow down a failover, because a backup node takes over
-/// without waiting for the report.
+/// The grace period after this node's link becomes unusable. When it ends, the node tells the
+/// leader that it can no longer announce the egress address. The delay does not slow down a
+/// failover, because a backup node takes over without waiting for the leader.
 const LINK_GRACE_MS: u64 = 3_000;
-/// The interval between rounds while a grace period is running.
+/// How often the reconciler runs during a grace period.
 const GRACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates the reconciler that updates `can_announce`, the set of egress claims that this node is
-/// able to announce. If the node is listed to announce a claim and loses its link or its BGP
-/// sessions, the claim stays in the set for a grace period.
+/// able to announce.
+///
+/// The node becomes unable to announce a claim when its link or its BGP sessions go down. If the
+/// leader has chosen this node to announce that claim, the claim stays in the set for a grace
+/// period.
 pub fn reconciler(parts: &'static Parts) -> Reconciler {
     let egress = parts.egress_claims;
     let mut unable_since_ms = BTreeMap::new();

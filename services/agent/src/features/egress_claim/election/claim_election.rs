@@ -1,4 +1,4 @@
-//! Decides, for one egress claim, which of its addresses this node announces.
+//! Decides which addresses of one egress claim this node announces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,10 +13,12 @@ use super::overlap::Overlap;
 use super::{AnnouncerNode, Announcers, RoundContext, find_conflict, tunnel};
 use crate::pods::record;
 
-/// This node's state as one of the nodes that may announce an egress claim's addresses.
+/// This node's election state for one egress claim. The election decides which of the claim's
+/// candidate nodes announces the claim's addresses.
 ///
-/// If the leader removes the node from that list because its link is broken, the node keeps this
-/// state and goes on checking the link. It can then tell the leader when the link works again.
+/// If this node's link breaks, the leader removes the node from the candidates. The node still
+/// keeps this state and goes on checking the link, so that it can tell the leader when the link
+/// works again.
 #[derive(Default)]
 pub struct ClaimElection {
     overlap: Overlap,
@@ -87,9 +89,9 @@ impl ClaimElection {
             outcome.has_link_fault = true;
             outcome.problems.push(link_problem(name, &cause));
             outcome.has_silent_link = true;
-            // Stop announcing, unless this is the only node listed for the claim. A sole node
-            // cannot draw replies away from a working one, and its link may only seem dead because
-            // the router is down.
+            // If the claim has other announcers, stop announcing, so that this node does not draw
+            // reply packets away from a working node. If this node is the only announcer, keep
+            // going. That does no harm, and the link might be fine, with only the router down.
             if announcers.all.len() > 1 {
                 should_announce = false;
                 self.overlap.needed_at_ms = None;
@@ -98,9 +100,9 @@ impl ClaimElection {
         let has_yielded = self.should_yield(context, &announcers, should_announce);
         should_announce &= !context.tunnel.is_cut_off && !has_yielded;
         for &address in addresses.iter().filter(|_| announcers.rank.is_some()) {
-            // Check for a conflict even if this node is only a backup and is not announcing. If it
-            // first checked during a failover, it could not tell whether the other host or the
-            // claim had used the address first.
+            // Check for an address conflict even while this node is only a backup. The outcome
+            // depends on who used the address first: the claim or the other host. If this node did
+            // not check until a failover, it could no longer tell who was first.
             let host = self.find_prior_host(context, &announcers, address);
             if should_announce {
                 outcome.announce(context, name, address, host);
@@ -126,8 +128,8 @@ impl ClaimElection {
         outcome
     }
 
-    /// Keeps one [`LinkWatch`] open for each address that is announced on a link. Closes all
-    /// watches if this node is not listed to announce the claim.
+    /// Keeps one [`LinkWatch`] open for each address that is announced by ARP or ND. If this node
+    /// is not in the claim's list of announcers, closes all watches instead.
     fn update_watches(&mut self, segments: &BTreeMap<IpAddr, Segment>, announcers: &Announcers) {
         let mut before = std::mem::take(&mut self.watches);
         for (&address, segment) in segments.iter().filter(|_| announcers.rank.is_some()) {
@@ -152,9 +154,11 @@ impl ClaimElection {
         })
     }
 
-    /// Returns true if this node should announce the claim's addresses. That is the case if no node
-    /// ranked before it is working, or if such a node has asked it to take over. The result stays
-    /// true for a short while afterwards, so that the two nodes overlap.
+    /// Returns true if this node should announce the claim's addresses. That is the case if no
+    /// higher-ranked node is working, or if a higher-ranked node has asked this node to take over.
+    ///
+    /// When neither condition holds any more, the result stays true for a short while. So both
+    /// nodes announce during the switch, and there is no gap.
     fn should_announce(
         &mut self,
         context: &RoundContext,
@@ -177,10 +181,13 @@ impl ClaimElection {
         self.overlap.is_running(context.now_ms, is_on_link)
     }
 
-    /// Returns true if this node should stop announcing in favour of another node. That is the case
-    /// if it cannot reach any node through the overlay tunnel, while another announcer answers on
-    /// the link. This node would then attract reply packets that it cannot forward. Blocks the
-    /// thread, unless `is_needed` is false.
+    /// Returns true if this node should stop announcing and leave the addresses to another node.
+    /// Two conditions must hold:
+    /// - This node cannot reach any node through the overlay tunnel. So its announcements would
+    ///   attract reply packets that it cannot forward.
+    /// - Another announcer already answers ARP or ND requests for the addresses.
+    ///
+    /// If `is_needed` is false, returns false at once. Otherwise this call can block the thread.
     fn should_yield(
         &mut self,
         context: &mut RoundContext,
@@ -205,8 +212,8 @@ impl ClaimElection {
                     .are_silent_in_tunnel(context.parts, &context.tunnel.silent))
     }
 
-    /// Returns the host that had the address before the claim used it, if that host still has it.
-    /// Blocks the thread.
+    /// Checks whether another host was using the address before the claim did, and is still using
+    /// it. Returns a description of that host. Blocks the thread.
     fn find_prior_host(
         &mut self,
         context: &mut RoundContext,
@@ -231,9 +238,11 @@ impl ClaimElection {
 }
 
 impl Outcome {
-    /// Adds the address to those that the node announces. If `prior_host` was using the address
-    /// first, reports a conflict instead. A host that starts using the address later is reported
-    /// too, but the node keeps announcing, as it does for a pod's address.
+    /// Marks the address as announced by this node. If another host was using the address first
+    /// (`prior_host`), reports a conflict instead.
+    ///
+    /// If another host starts using the address later, the node reports that conflict too, but
+    /// keeps announcing. Conflicts on a pod's address are handled the same way.
     fn announce(
         &mut self,
         context: &RoundContext,

@@ -4,7 +4,7 @@
 use super::responders::Responders;
 use crate::features::announce::conflict::Conflict;
 
-/// The pause between two checks of an address that another host has.
+/// How often to check whether a conflicting host still uses the address.
 const CHECK_EVERY_MS: u64 = 2_000;
 /// The number of consecutive unanswered checks after which a conflicting host is considered gone
 /// (PROBE_NUM in RFC 5227). With a single check, one lost packet would make us take over an address
@@ -19,12 +19,12 @@ pub struct ConflictGate {
 }
 
 impl ConflictGate {
-    /// Calls `check` if a check is due. Returns the host that has the address, or `None` if the
-    /// node may announce the address now.
+    /// Returns the other host that uses the address, or `None` if the node is free to announce the
+    /// address. If a new probe is due, runs it first by calling `check`.
     ///
     /// `responders` holds the hosts that recently answered this node's regular ARP or ND requests.
-    /// A known conflict lasts while its host is among them, even if that host is too slow to answer
-    /// `check` in time.
+    /// If the conflicting host is in `responders`, the conflict is not cleared. This covers a host
+    /// that is too slow to answer `check` in time.
     pub fn find_conflicting_host(
         &mut self,
         now_ms: u64,

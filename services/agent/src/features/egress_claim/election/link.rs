@@ -14,16 +14,18 @@ use super::{AnnouncerNode, Announcers};
 use crate::cluster::Cluster;
 use crate::kernel::neighbour::{self, NeighbourQuerier, ReceivedFrame};
 
-/// How often the top-ranked announcer sends an ARP or ND request for its own address while no other
-/// host answers. A backup node that takes over answers for at least `LINK_OVERLAP_MS`. This
-/// interval is shorter, so the top-ranked node notices every takeover.
+/// The interval between ARP or ND requests when this node is the top-ranked announcer and no other
+/// host answers. The requests reveal whether a backup node has taken over the address. After a
+/// takeover, a backup node answers for at least `LINK_OVERLAP_MS`. This interval is shorter than
+/// that, so no takeover is missed.
 const ASK_ALONE_EVERY_MS: u64 = 2_000;
 /// How many times this node repeats its announcement after another node has stopped answering for
 /// the address.
 const REPEATS: u32 = 3;
-/// How long a node may keep answering for the address after its removal from the list of
-/// announcers, before we report a conflict. While the conflict lasts, this node also repeats its
-/// announcement at this interval, so that the neighbours' caches point to this node again.
+/// The grace period for a node that has been removed from the list of announcers. If that node
+/// still answers for the address after this time, we report a conflict. During the conflict, we
+/// also repeat our own announcement at this interval, so that the neighbours' caches point to us
+/// again.
 const FORMER_GRACE_MS: u64 = 5_000;
 
 /// The interface on which an address is announced, with that interface's own addresses.
@@ -43,8 +45,8 @@ pub struct LinkWatch {
     is_awaiting_answers: bool,
     repeats_left: u32,
     announced_at_ms: u64,
-    /// The nodes that answer for the address although they are not listed to announce it. Maps each
-    /// node's MAC to the time when that was first seen.
+    /// The nodes that answer for the address although they are not in the list of announcers. Maps
+    /// each node's MAC to the time at which we first noticed this.
     former_since_ms: BTreeMap<Mac, u64>,
 }
 
@@ -73,9 +75,9 @@ impl LinkWatch {
         self.segment == *segment
     }
 
-    /// Records the answers to the last ARP or ND request. Returns true if a node ranked before this
-    /// one has sent us a unicast request for the address. A node does that when its agent is about
-    /// to stop, to ask us to take over.
+    /// Records the answers to the last ARP or ND request. Returns true if a higher-ranked node has
+    /// asked this node to take over the address. A stopping agent asks for that by sending a
+    /// unicast ARP or ND request for the address.
     pub fn receive(&mut self, cluster: &Cluster, announcers: &Announcers, now_ms: u64) -> bool {
         let mut answers = BTreeSet::new();
         let mut is_requested = false;
@@ -118,9 +120,9 @@ impl LinkWatch {
         let is_alone = is_announcing && self.responders.hosts().next().is_none();
         let is_first = announcers.earlier().is_empty();
         if !(is_first && is_alone) || now_ms >= self.asked_at_ms + ASK_ALONE_EVERY_MS {
-            // While this node is only a backup, it queries the active node by unicast. A switch
-            // with ARP suppression would answer a broadcast from its cache, even after the active
-            // node has failed.
+            // While this node is only a backup, it sends the request to the active node by unicast.
+            // A broadcast could hide a failure of the active node, because a switch with ARP
+            // suppression would keep answering from its cache.
             let working = working.filter(|_| !is_announcing);
             let host = working.and_then(|node| self.responders.find_responder(&node.macs));
             self.querier.ask(self.address, host.map(|mac| mac.0));
@@ -129,9 +131,9 @@ impl LinkWatch {
         }
         let is_contested = self.former_announcers(now_ms).next().is_some()
             && now_ms >= self.announced_at_ms + FORMER_GRACE_MS;
-        // Do not announce while a lower-ranked node still answers for the address. That node may
-        // have taken over because our overlay tunnel is down, and the router should then keep
-        // sending to it.
+        // If a lower-ranked node still answers for the address, do not announce. That node might
+        // have taken over because our overlay tunnel is down. In that case the router should keep
+        // sending packets to that node.
         let mut later = announcers.later().iter();
         let later_announcer_answers =
             later.any(|node| self.responders.find_last_responder(&node.macs).is_some());

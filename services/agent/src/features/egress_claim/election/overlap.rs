@@ -1,16 +1,20 @@
-//! Decides how long two nodes may announce the same egress address during a handover. This module
-//! does no I/O.
+//! Decides how long the old and the new node both announce an egress address during a handover.
+//! This module does no I/O.
 
 /// How long a backup node keeps announcing by ARP or ND after a higher-ranked node has recovered.
-/// This gives the recovered node time to notice the backup. When the backup stops, the recovered
-/// node then knows that it must update the router's neighbour cache.
+/// The recovered node needs this time to notice that the backup took over, so that the router may
+/// have cached the backup's MAC. When the backup stops, the recovered node announces the address
+/// again to correct that cache.
 const LINK_OVERLAP_MS: u64 = 5_000;
 /// How long a backup node keeps announcing by BGP after a higher-ranked node answers probes again.
 /// The time is long because a recovering node answers probes before its BGP sessions are up.
 const BGP_OVERLAP_MS: u64 = 60_000;
-/// How long a lower-ranked node must have been answering for the address before this node may stop
-/// announcing in its favour. If the overlay tunnel is down on both nodes, the lower-ranked node
-/// stops within this time. The delay thus prevents both nodes from stopping.
+/// How long this node waits before it leaves the address to a lower-ranked node. The lower-ranked
+/// node must answer for the address during this whole time.
+///
+/// The wait matters if the overlay tunnel is down on both nodes, because each would then leave the
+/// address to the other. With the wait, the lower-ranked node stops first, and this node keeps
+/// announcing.
 const YIELD_TO_LATER_AFTER_MS: u64 = 5_000;
 
 /// The timers for handing an egress address over between nodes. All times are in ms since boot.
@@ -24,8 +28,8 @@ pub struct Overlap {
 }
 
 impl Overlap {
-    /// Returns true if this node has to announce the address now, or had to so recently that the
-    /// overlap period has not ended.
+    /// Returns true if the overlap period since `needed_at_ms` has not ended yet. During that
+    /// period, this node keeps announcing the address.
     pub fn is_running(&self, now_ms: u64, is_on_link: bool) -> bool {
         let overlap_ms = if is_on_link {
             LINK_OVERLAP_MS
@@ -36,8 +40,9 @@ impl Overlap {
             .is_some_and(|at_ms| now_ms < at_ms + overlap_ms)
     }
 
-    /// Records whether a lower-ranked node currently answers for the address. Returns true if one
-    /// has answered for so long that this node may stop announcing in its favour.
+    /// Records whether a lower-ranked node currently answers for the address. Returns true once
+    /// such answers have continued for `YIELD_TO_LATER_AFTER_MS`. This node is then allowed to
+    /// leave the address to the lower-ranked node.
     pub fn record_later_announcer(&mut self, now_ms: u64, is_answering: bool) -> bool {
         let since_ms = self.later_answers_since_ms.unwrap_or(now_ms);
         self.later_answers_since_ms = is_answering.then_some(since_ms);

@@ -7,20 +7,21 @@ use berth_datapath::Mac;
 
 use super::MISSES;
 
-/// The maximum number of hosts to track, which bounds the memory that a faulty link can use.
+/// The maximum number of hosts to record for one request. It limits our memory use if a faulty link
+/// delivers answers from very many MACs.
 const HOSTS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub struct Responders {
-    /// Maps each host to the number of requests that it has left unanswered since its last answer.
+    /// Maps each host to the number of requests that we have sent since the host last answered.
     misses: BTreeMap<Mac, usize>,
     /// The number of requests whose answers have been recorded.
     requests: usize,
 }
 
 impl Responders {
-    /// Records which hosts answered one request. Forgets and returns the hosts that have now left
-    /// `MISSES` requests in a row unanswered.
+    /// Records which hosts answered one request. A host that has now missed `MISSES` requests in a
+    /// row is removed. Returns the removed hosts.
     pub fn record(&mut self, answers: &BTreeSet<Mac>) -> Vec<Mac> {
         self.requests = self.requests.saturating_add(1);
         self.misses.values_mut().for_each(|misses| *misses += 1);
@@ -35,22 +36,23 @@ impl Responders {
         self.misses.keys().copied()
     }
 
-    /// Returns true if none of a node's MACs has answered any of the last three requests. If `macs`
-    /// is empty because the MACs are unknown, any answer is assumed to come from that node.
+    /// Returns true if a node has missed all of the last three requests. `macs` lists the node's
+    /// MACs. If they are unknown, `macs` is empty, and an answer from any host counts as the node's
+    /// answer.
     pub fn is_silent(&self, macs: &[Mac]) -> bool {
         let is_own = |host| macs.is_empty() || macs.contains(&host);
         self.requests >= MISSES && !self.hosts().any(is_own)
     }
 
-    /// Returns the MAC in `macs` that answered most recently, or `None` if none of them has
-    /// answered any of the last three requests.
+    /// Returns the MAC in `macs` that answered most recently. Considers only the answers to the
+    /// last three requests.
     pub fn find_responder(&self, macs: &[Mac]) -> Option<Mac> {
         let own = self.misses.iter().filter(|(host, _)| macs.contains(host));
         own.min_by_key(|(_, misses)| **misses)
             .map(|(host, _)| *host)
     }
 
-    /// Returns the one of these MACs that answered the last request, if any.
+    /// Returns a MAC from `macs` that answered the last request, if there is one.
     pub fn find_last_responder(&self, macs: &[Mac]) -> Option<Mac> {
         let mut all = macs.iter().copied();
         all.find(|mac| self.misses.get(mac) == Some(&0))

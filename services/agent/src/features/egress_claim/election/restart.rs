@@ -1,9 +1,12 @@
 //! Keeps egress addresses announced while the agent restarts.
 //!
-//! The kernel goes on answering ARP and ND requests after the agent has exited. If no other node
-//! can announce the address, that keeps the address reachable. But if the agent never returns, the
-//! kernel would still answer after another node has taken over. So a stopping agent withdraws each
-//! address for which another node answers.
+//! The kernel goes on answering ARP and ND requests for an egress address after the agent has
+//! exited. That is useful if no other node can announce the address, because the address stays
+//! reachable. It is harmful if the agent never returns, because the kernel would still answer after
+//! another node has taken over.
+//!
+//! So a stopping agent asks other nodes to take over. It withdraws an address only if another node
+//! then answers for that address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,9 +26,9 @@ use crate::pods::record;
 
 /// The pause after each request to the other announcers.
 const STEP: Duration = Duration::from_millis(50);
-/// How many rounds of requests a stopping node sends before it gives up the handover and keeps the
-/// address. A backup node checks for such requests twice a second, so it normally takes over within
-/// half of these rounds.
+/// The maximum number of rounds in which a stopping node asks other nodes to take over an address.
+/// If none does, the stopping node keeps the address. A backup node checks for such requests twice
+/// a second, so it normally takes over within the first half of the rounds.
 const STEPS_MAX: usize = 30;
 /// After withdrawing an address, the node checks that another node still answers for it. This is
 /// the maximum number of rounds of requests for that check.
@@ -49,9 +52,9 @@ struct Handover {
 impl EgressClaims {
     /// Resumes the announcements of the agent's previous run. Blocks the thread.
     ///
-    /// An address that is announced by ARP or ND is resumed if the kernel still answers for it. An
-    /// address that is announced by BGP is resumed only on the top-ranked node, and only if the
-    /// previous run was not holding it back because of a possible conflict.
+    /// - With ARP or ND, an address is resumed if the kernel still answers for it.
+    /// - With BGP, only the top-ranked node resumes an address. It skips the addresses that had not
+    ///   passed the conflict check in the previous run.
     pub fn resume_announcing(&self, cluster: &Cluster) {
         let claims = self.applied.borrow().claims.clone();
         let withheld = withheld::load(self);
@@ -76,9 +79,11 @@ impl EgressClaims {
         });
     }
 
-    /// Hands this node's egress addresses over before the agent stops. Stops the election, and asks
-    /// the other announcing nodes to take over. Then withdraws each address for which one of them
-    /// answers. Works without the servers. Blocks the thread for at most 2.5 s.
+    /// Hands this node's egress addresses over to other nodes before the agent stops.
+    ///
+    /// Stops the election, and asks the other announcers to take over. Withdraws an address if
+    /// another announcer then answers ARP or ND requests for it. This does not need the Berth
+    /// servers. Blocks the thread for at most 2.5 s.
     pub fn hand_over(&self, cluster: &Cluster, announcer: &Announcer) {
         self.role.send_modify(|role| role.is_stopping = true);
         let announced = self.role.borrow().addresses.clone();
@@ -94,9 +99,9 @@ impl EgressClaims {
             return;
         }
         keep_all_but(&taken_over);
-        // Check again after withdrawing, because the other node may be stopping too, and may have
-        // withdrawn because we were still answering. The node that withdraws last then gets no
-        // answer, and announces the address again.
+        // After withdrawing, check that the other node still answers. Two nodes can stop at the
+        // same time, and each can withdraw because the other was still answering. In that case, the
+        // node that withdraws last gets no answer here, and announces the address again.
         let confirmed = wait_for_answers(taken_over, STEPS_TO_CONFIRM);
         keep_all_but(&confirmed);
         for Handover { address, .. } in confirmed {
@@ -150,12 +155,11 @@ impl EgressClaims {
     }
 }
 
-/// Sends unicast ARP or ND requests for each address to its other announcers. A backup node takes
-/// over when it receives such a request. Returns the handovers that got an answer within `steps`
-/// rounds.
+/// Asks the other announcers to take over each address, by sending them unicast ARP or ND requests.
+/// Returns the handovers that got an answer within `steps` rounds.
 ///
-/// Of the nodes ranked after this one, only the first is asked during the first half of the rounds,
-/// so that normally just one node takes over.
+/// A lower-ranked node takes over when it receives such a request. Normally just one node should do
+/// so. So the first half of the rounds skips all lower-ranked nodes except the first.
 fn wait_for_answers(mut open: Vec<Handover>, steps: usize) -> Vec<Handover> {
     let mut answered = Vec::new();
     // Discard the answers to earlier requests.

@@ -1,6 +1,8 @@
-//! Finds out which of the announcers ranked before this node are reachable through the overlay
-//! tunnel. If an announcer's tunnel is down, it may still receive the replies to the pods'
-//! connections, but it cannot forward them to the pods' nodes.
+//! Probes other nodes through the overlay tunnel. Each egress address has a ranked list of nodes
+//! that can announce it, and this node probes the nodes ranked higher than itself.
+//!
+//! The announcing node receives the reply packets for the address, and forwards them through the
+//! tunnel to each pod's node. So an announcing node whose tunnel is down loses those packets.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -15,28 +17,27 @@ use crate::features::egress_claim::orders;
 use crate::features::{Parts, peers};
 use crate::runner::Reconciler;
 
-/// The time without a response after which the leader counts as unreachable. It normally responds
+/// The leader counts as unreachable if it has not responded for this long. It normally responds
 /// every five seconds.
 const SERVERS_SILENT_AFTER_MS: u64 = 15_000;
 
 /// The results of the latest probes through the tunnel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tunnel {
-    /// The announcers ranked before this node that are not answering probes.
+    /// The higher-ranked announcers that do not answer this node's probes.
     pub silent: BTreeSet<String>,
     /// True if this node reaches neither the servers nor another node.
     pub is_cut_off: bool,
 }
 
-/// Creates the reconciler that probes the announcers ranked before this node. It is separate from
-/// the election's reconciler, because probing a dead node blocks for longer than a round of the
-/// election may take.
+/// Creates the reconciler that probes the higher-ranked announcers. The election runs in a separate
+/// reconciler, because a probe of a dead node blocks for a long time and would delay the election.
 pub fn reconciler(parts: &'static Parts, results: watch::Sender<Tunnel>) -> Reconciler {
     let egress = parts.egress_claims;
     let task = "probe the announcers of egress claims";
     let reconciler = Reconciler::new(task, move |round| {
-        // For each claim that lists this node as an announcer, collect the announcers ranked before
-        // it.
+        // For each claim that lists this node as an announcer, collect the higher-ranked
+        // announcers.
         let mut earlier = Vec::new();
         for claim in &egress.applied.borrow().claims {
             if let Some(rank) = orders::rank(claim, &egress.node) {
@@ -87,18 +88,18 @@ pub fn find_reachable(cluster: &Cluster, mut nodes: BTreeSet<String>) -> BTreeSe
     nodes
 }
 
-/// Returns true if the node has an uplink interface with an IP address. Otherwise the overlay
-/// tunnel is down. Probes cannot detect that case, because they cannot even be sent. Blocks the
-/// thread.
+/// Returns true if the node has an uplink interface with an IP address. Without such an interface,
+/// the overlay tunnel is down. This needs its own check, because the node then cannot even send
+/// probes through the tunnel. Blocks the thread.
 pub fn has_uplink(cluster: &Cluster) -> bool {
     Uplink::find(&cluster.settings).is_ok_and(|uplink| !uplink.addresses.is_empty())
 }
 
-/// Returns true if this node seems to be cut off from the network, because no other node answers
-/// its probes. It could then not forward reply packets to the other nodes.
+/// Returns true if no other node answers this node's probes. This node is then probably cut off
+/// from the network, and cannot forward reply packets to the other nodes.
 ///
-/// Always false if there is only one other node, because that node may simply be down. Blocks the
-/// thread.
+/// If there is only one other node, always returns false, because that node might simply be down.
+/// Blocks the thread.
 pub fn is_cut_off(cluster: &Cluster, silent: &BTreeSet<String>) -> bool {
     let others = {
         let state = &cluster.mirror().state;

@@ -1,9 +1,9 @@
-//! Saves the egress addresses that this node is listed to announce, but that have not passed the
-//! address conflict check yet.
+//! Keeps a file of withheld egress addresses. An address is withheld if this node is assigned to
+//! announce it, but the address has not passed the conflict check yet.
 //!
 //! After a restart, the agent cannot learn from the kernel which BGP routes it was advertising. So
-//! it resumes its routes without a conflict check, except for the addresses saved in this file. The
-//! file normally does not exist.
+//! the agent assumes that a BGP address has passed the check unless the file lists it. The file
+//! normally does not exist.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,9 +1,11 @@
-//! Finds out whether this node is itself cut off from the network. Either its overlay tunnel is
-//! down, or its link has a carrier but reaches nobody, as when its switch port has left the VLAN.
+//! Finds out whether this node is itself cut off from the network. That can happen in two ways:
+//! - The node's overlay tunnel is down.
+//! - The node's link has a carrier, but reaches no other host. For example, the switch port has
+//!   been removed from the VLAN.
 //!
-//! A cut-off node gets no answer from the node that announces an egress address. It must not take
-//! the address over for that reason. Its own announcements might still reach the router, and draw
-//! the reply packets away from the working node.
+//! To a cut-off node, the node that announces an egress address looks dead, even if it works. The
+//! cut-off node must not take over the address. Its announcements might still reach the router, and
+//! draw the reply packets away from the working node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -71,15 +73,16 @@ fn is_cut_off(parts: &Parts, segment: &Segment, address: IpAddr) -> bool {
     if neighbour::any_answers(segment.interface.name(), &witnesses) != Some(false) {
         return false;
     }
-    // No host has answered. If the link has no router, the other nodes may simply be down, so count
-    // only those that answer through the tunnel. At least two are needed, because a single one may
-    // itself be cut off from the link.
+    // No host has answered. If the link has a router, we conclude that this node is cut off.
+    // Without a router, the silence could just mean that the other nodes are down. So check through
+    // the tunnel that at least two of them are up. One is not enough, because that node could be
+    // the one with the broken link.
     !routers.is_empty()
         || tunnel::find_reachable(parts.cluster, nodes.into_keys().collect()).len() > 1
 }
 
-/// Returns the routers on the link: the interface's gateways, and the routers that are configured
-/// for the subnet of `address` and are directly reachable.
+/// Returns the routers on the link. These are the interface's gateways, plus any directly reachable
+/// router from the configuration of the subnet that contains `address`.
 fn routers(parts: &Parts, segment: &Segment, address: IpAddr) -> BTreeSet<IpAddr> {
     let mut routers = BTreeSet::from_iter(segment.interface.gateways().unwrap_or_default());
     if let Some((_, outside)) = parts.cluster.mirror().outside_of(address) {
@@ -93,7 +96,8 @@ fn routers(parts: &Parts, segment: &Segment, address: IpAddr) -> BTreeSet<IpAddr
     routers
 }
 
-/// Returns some other nodes on the link, each with one of its addresses there.
+/// Returns up to `WITNESSES_MAX` other nodes that have an address on the link. Maps each node's
+/// name to that address.
 fn other_nodes(parts: &Parts, segment: &Segment) -> BTreeMap<String, IpAddr> {
     let egress = parts.egress_claims;
     let secondary_addresses = egress.applied.borrow().node_addresses.clone();
