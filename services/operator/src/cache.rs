@@ -29,7 +29,7 @@ const PAGE_WITHIN: Duration = Duration::from_secs(20);
 /// How often a cache lists all objects again, to pick up changes that a watch has silently missed.
 const RELIST_EVERY: Duration = Duration::from_secs(30 * 60);
 
-/// An object in the form in which a [`Cache`] stores it.
+/// An object that a [`Cache`] can store.
 pub trait Cached: PartialEq + Send + Sync + 'static {
     fn key(&self) -> Key;
 
@@ -44,8 +44,8 @@ impl<K: Resource + Clone + PartialEq + Send + Sync + 'static> Cached for K {
         Key::of(self.meta())
     }
 
-    /// Ignores the resource version, because it also changes when Kubernetes updates a field that
-    /// the cache does not store.
+    /// Compares the objects, ignoring their resource versions. The version changes with every
+    /// update, even if the update affects only fields that the cache does not store.
     fn differs(&self, new: &Self) -> bool {
         let mut old = self.clone();
         old.meta_mut()
@@ -75,8 +75,8 @@ pub struct Store<V>(Mutex<HashMap<Key, Arc<V>>>);
 /// Lists and watches Kubernetes objects, and writes them to a [`Cache`].
 pub struct Reflector<V> {
     store: Arc<Store<V>>,
-    /// The objects that the list request in progress has returned so far. They replace the store's
-    /// contents only when the list is complete. Unchanged objects are shared with the store, so
+    /// The objects received so far while the cache is listing all objects. They replace the store's
+    /// contents only when the listing has finished. Unchanged objects are shared with the store, so
     /// that listing does not double the memory use.
     incoming: Vec<Arc<V>>,
     listed: watch::Sender<Listed>,

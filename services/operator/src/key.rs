@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kube::core::ObjectMeta;
 
-/// The namespace and name of a Kubernetes object, joined by a slash. Clones share that string, so
-/// an object costs little memory even if several maps have its key.
+/// The namespace and name of a Kubernetes object, joined by a slash. Clones share the string, so
+/// using the same key in several maps costs little memory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Key(Arc<str>);
 

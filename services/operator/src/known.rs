@@ -29,8 +29,8 @@ pub struct Directory {
 #[derive(Debug)]
 struct KnownObject {
     uid: Box<str>,
-    /// The capacity of Berth's extended resources, or `None` if the object has none. Only Nodes
-    /// have a capacity, so it is boxed to keep the entries of pods small.
+    /// The object's capacity for Berth's extended resources, or `None` if it has none. Only Nodes
+    /// have a capacity. The field is boxed so that it takes little space in the entries for pods.
     capacity: Option<Box<Quantities>>,
     /// The value of `KnownObjects::lists` when this object was last seen. If it is out of date at
     /// the end of a list, the object has been deleted.

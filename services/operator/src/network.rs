@@ -173,18 +173,19 @@ impl Network {
         if values.subnets.is_automatic && known.is_none() {
             match leader {
                 Some(runner) => decided = self.decide(&values, &before, runner).await?,
-                // Only the leading operator can choose the subnets. So a standby operator leaves
-                // `berth-node` unchanged, because agents of an earlier install may still use it.
+                // Only the leading operator can choose the subnets. Until it has, a standby
+                // operator leaves the ConfigMap `berth-node` unchanged. Agents of an earlier
+                // install might still be using that ConfigMap.
                 None if stored.is_some() => return Ok(()),
                 None => {}
             }
         }
         if let Some(decision) = known.as_ref().or(decided.as_ref()) {
             values.apply_decision(decision);
-            // Copy the automatically chosen subnets and settings into `before`, the previous
-            // configuration. This is needed in two cases. A decision that was just made must
-            // override what an earlier install recorded. And if `berth-node` was lost, the stored
-            // decision takes its place.
+            // Copy the decision (the automatically chosen subnets and settings) into `before`, the
+            // previous contents of the ConfigMap `berth-node`. This is needed in two cases:
+            // - The decision is new, so it must override what an earlier install recorded.
+            // - `berth-node` was lost, so the stored decision replaces its contents.
             if decided.is_some() || before.is_empty() {
                 before.extend(decision.clone());
             }

@@ -73,7 +73,7 @@ pub async fn install(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs `berth-operator delete-folders`, whose paths refer to the node.
+/// Runs `berth-operator delete-folders`. `folders` are paths on the node, not in the container.
 pub fn delete_folders(folders: &[PathBuf]) -> Result<(), Error> {
     runtime::enter_node().map_err(Error::Node)?;
     removal::delete_folders(folders, "/var/lib/berth-agent".as_ref()).map_err(Error::Folders)

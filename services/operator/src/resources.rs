@@ -128,12 +128,13 @@ pub async fn remove_finalizers(arguments: &Arguments) -> Result<(), Error> {
     removed.map_err(|failure| Error::Finalizers(Box::new(failure)))
 }
 
-/// Removes the finalizers with several requests at a time, because a stopping operator has only
-/// seconds for this.
+/// Removes Berth's finalizers from all objects. It sends several requests in parallel, because an
+/// operator that is shutting down has only seconds to finish.
 pub(crate) async fn remove_all_finalizers(kubernetes: &kube::Client) -> Result<(), Failure> {
     for kind in Kind::BERTH_KINDS {
         let resources = &Resources::new(kubernetes, kind);
-        // Repeat after a conflict, which is usual while Kubernetes is deleting the objects.
+        // Repeat after an update conflict. Conflicts are common while Kubernetes is deleting the
+        // objects.
         let mut has_conflict = true;
         while std::mem::take(&mut has_conflict) {
             let objects = resources.list().await?.into_iter().flatten();

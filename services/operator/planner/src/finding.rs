@@ -4,8 +4,8 @@
 /// Once a finding has this many fixes, further fixes for individual nodes are left out.
 const NODES_MAX: usize = 12;
 
-/// Explains what the servers are waiting for. If `fixes` is empty, the problem resolves itself
-/// without an administrator.
+/// Explains what the servers are waiting for. If `fixes` is empty, no administrator needs to act,
+/// because the problem resolves itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
     /// A sentence that names the servers concerned, their nodes, and the state of their data.
@@ -35,7 +35,7 @@ pub enum Obstacle {
     Unselected {
         labels: Vec<String>,
     },
-    /// The file system with this folder is mounted read-only.
+    /// The file system that contains this folder is mounted read-only.
     ReadOnly(String),
 }
 
@@ -44,8 +44,8 @@ pub enum Obstacle {
 pub enum Fix {
     /// Removes an obstacle from the named node.
     Node(String, Obstacle),
-    /// Restarts the kubelet on a machine that still runs although its Node was deleted, so that the
-    /// Node is registered again.
+    /// Restarts the kubelet, so that it registers its Node again. This is for a machine that is
+    /// still running after its Node was deleted.
     RestartKubelet(String),
     AddNode,
     /// Scales the StatefulSet to this size.
@@ -54,20 +54,21 @@ pub enum Fix {
     RaiseReplicas,
     /// Lets the named PersistentVolume bind to a restored PVC.
     FreeVolume(String),
-    /// Goes back to the Helm revision with which the servers could start.
+    /// Rolls back the Helm release, because a server cannot start with the current values or image.
     RollBack,
     /// Shows why the named server does not work.
     InspectServer(String),
     /// Shows why the agent of the named node does not work.
     InspectAgent(String),
-    /// Lets the named server join again without its data.
+    /// Deletes the named server's PVC and pod, so that the server rejoins with an empty volume.
     Rejoin(String),
     Recover,
     Restore,
-    /// Decides whether to adopt or dismiss a ledger that exists on disk but is not in use, such as
-    /// one from an earlier installation.
+    /// Decides what happens to an unused ledger (Berth's database) that was found on a disk, such
+    /// as the ledger of an earlier installation. The administrator either adopts it or dismisses
+    /// it.
     ContinueOtherLedger,
-    /// Starts again with an empty ledger, because all data of the installation are lost.
+    /// Starts over with an empty ledger, because the installation has lost all its data.
     BeginAnew,
 }
 

@@ -1,5 +1,6 @@
-//! Chooses the server that creates a new cluster. If the ledger of an earlier installation exists,
-//! no server is chosen until an administrator has decided what happens to it.
+//! Chooses the server that creates a new raft cluster. If an earlier installation has left its
+//! ledger (Berth's database) behind, no server is chosen yet. An administrator must first decide
+//! what happens to that ledger.
 
 use berth_disks::State;
 
@@ -16,8 +17,8 @@ use crate::{obstacles, recording};
 pub fn plan(facts: &Facts, inventory: &Inventory) -> Decision {
     let chosen = facts.record.bootstrap_claim.as_ref();
     let is_founder = |server: &&Server| chosen.is_some() && server.claim_uid() == chosen;
-    // Never change the choice of the server that creates the cluster, because the chosen server may
-    // already have created it.
+    // Once a server has been chosen to create the cluster, keep that choice. The server might have
+    // created the cluster already.
     let founder = facts.servers.iter().find(is_founder);
     let mut others = facts.servers.iter().filter(|server| !is_founder(server));
     let goal = if others.any(|server| server.has_state(State::Running)) {
@@ -38,8 +39,8 @@ pub fn plan(facts: &Facts, inventory: &Inventory) -> Decision {
             .chain([Fix::ContinueOtherLedger]);
         Goal::waiting(Finding::new(finding.cause, fixes))
     } else if let Some(first) = facts.servers.iter().find(|own| own.has_state(State::Empty)) {
-        // Choose a server that has reported an empty disk, because its report proves that it runs.
-        // A server whose pod is merely scheduled may never start.
+        // Choose a server that has reported an empty disk, because the report proves that the
+        // server is running. A pod that is only scheduled might never start.
         let record = Record {
             voters: [first.name.clone()].into(),
             bootstrap_claim: first.claim_uid().cloned(),

@@ -1,5 +1,6 @@
-//! Chooses the operator's next step while the servers have no raft leader. The input is a [`Goal`],
-//! which says on which nodes and volumes the servers must run, and what to report until they do.
+//! Chooses the operator's next step while the servers have no raft leader. The input is a [`Goal`].
+//! It names the node and volume that each server needs, and the message that administrators see in
+//! the meantime.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::obstacles::{self, can_build};
 use crate::volumes::{self, Placement, discard, restart};
 use crate::{rollout, upkeep};
 
-/// How long the operator waits for the nodes to report which server data they have. No PVC is
+/// How long the operator waits for each node to report the server data on its disk. No PVC is
 /// deleted during that time.
 pub const REPORTED_WITHIN: Duration = Duration::from_secs(20);
 
@@ -37,8 +38,8 @@ impl Goal<'_> {
     }
 }
 
-/// Returns the next step towards the goal. If there is none, returns a maintenance step that works
-/// without a raft leader, if one is needed.
+/// Returns the next step towards the goal. If the goal needs no step right now, this can return a
+/// maintenance step instead, such as scaling the StatefulSet or replacing an outdated pod.
 pub fn pursue(facts: &Facts, goal: Goal) -> Decision {
     let placements = &goal.placements;
     let size = upkeep::size(facts, placements);
@@ -60,9 +61,11 @@ pub fn pursue(facts: &Facts, goal: Goal) -> Decision {
     }
 }
 
-/// Returns a goal that gets at least one server running, no matter which data it has. This may
-/// require deleting a PVC. A PVC that the operator did not provision is deleted only if
-/// `may_delete` is true, because its volume may be deleted with it.
+/// Returns a goal that gets at least one server running, on any data. Reaching the goal can require
+/// deleting a PVC.
+///
+/// If the operator did not provision a PVC's volume, deleting the PVC can destroy the data. Such a
+/// PVC is deleted only if `may_delete` is true.
 pub fn start_any_server(facts: &Facts, may_delete: bool) -> Goal<'static> {
     let is_on_its_way = |own: &&Server| {
         let is_placed = own

@@ -1,7 +1,8 @@
-//! Decides what the operator does next with Berth's servers. The function [`plan`] takes one
-//! description of what exists, and returns the next step and the reason for any wait.
+//! Decides what the operator does next with Berth's servers. The function [`plan`] takes a snapshot
+//! of the servers, nodes and volumes. It returns the next step. If the servers are waiting for
+//! something, it also returns an explanation.
 //!
-//! It knows nothing of the Kubernetes API, gRPC or clocks, and does no I/O. Read `OVERVIEW.md`.
+//! This crate does no I/O, and does not use the Kubernetes API, gRPC or clocks. Read `OVERVIEW.md`.
 
 mod ages;
 mod data;

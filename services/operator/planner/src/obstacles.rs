@@ -15,7 +15,7 @@ pub fn has_failed(server: &Server) -> bool {
     pods.any(|pod| pod.has_failed || pod.failure.is_some() && pod.age > STARTED_WITHIN)
 }
 
-/// Returns the fix for a pod template with which a server has failed to start.
+/// Returns [`Fix::RollBack`] if a server's pod has failed to start with the current pod template.
 pub fn fixes_for_template(facts: &Facts) -> Option<Fix> {
     let mut pods = facts.servers.iter().filter_map(Server::live_pod);
     pods.any(|pod| pod.has_failed && !pod.is_outdated)
@@ -34,8 +34,9 @@ pub fn fixes_for_node(facts: &Facts, name: &str) -> Vec<Fix> {
         .collect()
 }
 
-/// Picks the node without a server that is easiest to make usable, and returns the fixes for it. If
-/// every node has a server, the fix is to add a node.
+/// Returns the fixes that make one more node usable for a server. Among the nodes that have no
+/// server, it picks the one that is easiest to fix. If every node has a server, the fix is to add a
+/// node.
 pub fn fixes_for_any_free_node(facts: &Facts) -> Vec<Fix> {
     let is_free = |name: &str| facts.servers.iter().all(|own| own.pod_node() != Some(name));
     let free = facts.nodes.iter().filter(|(name, _)| is_free(name));
@@ -59,8 +60,8 @@ pub fn fixes_for_pod_name(facts: &Facts, server: &Server) -> Vec<Fix> {
     fixes
 }
 
-/// Returns the fixes after which the server can run on `node`, or on any node if that is `None`.
-/// The list is empty if the server runs there, or will start by itself.
+/// Returns the fixes that the server needs in order to run on `node`. If `node` is `None`, any node
+/// will do. The list is empty if the server already runs there, or will start without help.
 pub fn fixes_for_server(facts: &Facts, server: &Server, node: Option<&str>) -> Vec<Fix> {
     let mut fixes = fixes_for_pod_name(facts, server);
     let is_there = server.pod_node().is_some() && server.pod_node() == node;
@@ -93,7 +94,7 @@ pub fn fixes_for_server(facts: &Facts, server: &Server, node: Option<&str>) -> V
     fixes
 }
 
-/// Names the server and its node for a finding.
+/// Returns text such as "berth-0 on node n1", for use in a message to administrators.
 pub fn place(server: &Server) -> String {
     match server.node() {
         Some(node) => format!("{} on node {node}", server.name),
@@ -101,7 +102,7 @@ pub fn place(server: &Server) -> String {
     }
 }
 
-/// Describes the server's place and state for a finding.
+/// Returns text such as "berth-0 on node n1 has no pod", for use in a message to administrators.
 pub fn describe(server: &Server) -> String {
     let failure = server.pod.as_ref().map(|pod| pod.failure.as_deref());
     let state = match (failure, &server.disk) {
@@ -119,8 +120,9 @@ pub fn describe(server: &Server) -> String {
 pub fn fixes_for_data(facts: &Facts, server: &Server, data: &Data) -> Vec<Fix> {
     let mut fixes = fixes_for_server(facts, server, Some(data.node));
     if !data.placement(server).is_met() {
-        // The server must switch to another volume, which takes a new pod. So the node must accept
-        // new pods and the pod template must work, even if the present pod is on the same node.
+        // The server must switch to another volume, which requires a new pod. This is so even if
+        // the current pod is already on the right node. The node must therefore accept new pods,
+        // and the pod template must work.
         fixes.extend(
             fixes_for_node(facts, data.node)
                 .into_iter()
@@ -162,7 +164,8 @@ pub fn silent_nodes(facts: &Facts) -> impl Iterator<Item = Fix> {
     silent.map(|(name, _)| Fix::Node(name.clone(), Obstacle::Silent))
 }
 
-/// Returns true if the server runs and can write, so that it can carry out an order to rebuild.
+/// Returns true if the server is able to rebuild the cluster: it is running, and its node's disk is
+/// writable.
 pub fn can_build(facts: &Facts, server: &Server) -> bool {
     let is_writable = |obstacles: &[Obstacle]| {
         !obstacles

@@ -11,15 +11,17 @@ use crate::obstacles::{self, STARTED_WITHIN, silent_nodes};
 use crate::record::Record;
 use crate::recording;
 
-/// The amount added to the old cluster's revision to get a placeholder revision for a cluster that
-/// is yet to be rebuilt. The rebuild itself will raise the revision by at least 2^40. Adding half
-/// of that puts the placeholder above the old cluster's revision, and below the new cluster's.
+/// Before a rebuild has created the new cluster, the operator needs a placeholder for that
+/// cluster's revision. It uses the old cluster's revision plus this amount. The rebuild raises the
+/// revision by at least 2^40, and this amount is half of that. So the placeholder lies between the
+/// old revision and the new one.
 const HALF_A_JUMP: u64 = 1 << 39;
 
-/// Returns a step that records the cluster that a rebuild will create as the newest cluster. This
-/// happens before any server is told to rebuild, and from then on no server runs on older data.
+/// Returns a step that announces an ordered rebuild, by recording the future cluster as the newest
+/// one. This happens before any server is told to rebuild. From then on, servers refuse to run on
+/// the data of older clusters.
 ///
-/// If the order to rebuild is no longer allowed or no longer applies, the step withdraws it
+/// If the rebuild is no longer allowed or its order is out of date, the step cancels the order
 /// instead.
 pub fn record_order(facts: &Facts, inventory: &Inventory) -> Option<Step> {
     let order = facts.order()?;
@@ -58,11 +60,12 @@ pub fn record_order(facts: &Facts, inventory: &Inventory) -> Option<Step> {
     Some(recording::store(facts, record))
 }
 
-/// Returns the next step towards ending a rebuild once the new cluster has a leader, and the reason
-/// for any wait.
+/// Returns the next step to finish a rebuild whose new cluster already has a leader. If the rebuild
+/// is still waiting for something, this also returns an explanation.
 ///
-/// Every node must report its pods to the new cluster, but that cluster cannot know which nodes
-/// exist. So the operator tells it when all Nodes that run an agent have reported.
+/// Every node must report its pods to the new cluster, but the servers do not know which nodes
+/// exist. So the operator checks that every Node with an agent has reported, and then confirms this
+/// to the servers.
 pub fn finish(facts: &Facts, leader: &Leader) -> (Option<Step>, Option<Finding>) {
     if facts
         .order()

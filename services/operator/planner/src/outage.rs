@@ -1,7 +1,10 @@
-//! Plans for a cluster that has lost its leader. The planner asks three questions in turn:
-//! 1. Do the disks have a majority of the voters' data? Then the servers go back to these folders.
-//! 2. May a member's data be on a disk that has not reported? Then it waits for that disk.
-//! 3. Otherwise the majority is lost, and the module `rebuild` takes over.
+//! Chooses the operator's next step after the raft cluster has lost its leader. The first case that
+//! applies is used:
+//! 1. A majority of the voters still have their data on disk. The planner restarts the servers on
+//!    that data.
+//! 2. A disk might hold a member's data, but its contents have not been reported yet. The planner
+//!    waits for that report.
+//! 3. A majority of the voters have lost their data. The module `rebuild` takes over.
 
 use std::time::Duration;
 
@@ -17,13 +20,15 @@ use crate::record::Host;
 use crate::volumes::{self, Placement};
 use crate::{order, rebuild};
 
-/// The operator considers itself cut off from the servers if it reaches no leader for this long
-/// although a server's pod is Ready. The pods of a dead node also stay Ready for a while, so this
-/// is longer than Kubernetes takes to notice a dead node.
+/// If a server's pod is Ready, a leader should exist. If the operator still reaches no leader for
+/// this long, it assumes that its own connection to the servers is broken.
+///
+/// The pods of a dead node also stay Ready until Kubernetes notices the failure. This timeout is
+/// longer than that delay.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(60);
 
 pub fn plan(facts: &Facts, inventory: &Inventory) -> Decision {
-    // A server is ready only while it reaches a leader.
+    // A server's pod is Ready only while that server can reach a leader.
     let is_reachable = |own: &&Server| facts.node_of(own).is_some_and(|node| !node.is_silent());
     let mut ready = facts.servers.iter().filter(|own| own.is_ready());
     if let Some(server) = ready.find(is_reachable).filter(|_| facts.leader.is_none()) {
@@ -62,7 +67,7 @@ fn cut_off(facts: &Facts, server: &Server) -> Decision {
     }
 }
 
-/// A voter's data, and the server that would run on them.
+/// One raft voter's data on disk, and the server that would be started on that data.
 struct Voter<'a> {
     data: &'a Data<'a>,
     summary: &'a Summary,
@@ -70,11 +75,12 @@ struct Voter<'a> {
     fixes: Vec<Fix>,
 }
 
-/// Plans to restart a majority of the voters on their existing data. If several majorities are
-/// possible, it chooses the one that needs the fewest manual fixes, and then the fewest new PVCs.
+/// Returns a goal that restarts a majority of the voters on their existing data. If several
+/// majorities are possible, it prefers the one that needs the fewest manual fixes. A tie goes to
+/// the one that needs the fewest new PVCs.
 ///
-/// Starting a server on a folder moves no data and changes no vote. So raft alone decides whether
-/// the chosen servers form a cluster.
+/// This is safe, because starting a server on a folder moves no data and changes no raft vote. Raft
+/// itself still decides whether the restarted servers can elect a leader.
 fn restart_majority<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Option<Goal<'a>> {
     let newest = inventory.newest?;
     let voters = voters(facts, inventory, newest);
@@ -126,7 +132,7 @@ fn restart_majority<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Option<Go
     })
 }
 
-/// Returns the readable data of the newest cluster's voters.
+/// Returns each voter of the newest cluster whose data can be read from a disk.
 fn voters<'a>(facts: &'a Facts, inventory: &'a Inventory, newest: &Summary) -> Vec<Voter<'a>> {
     let mut voters = Vec::new();
     for data in &inventory.data {
@@ -143,9 +149,10 @@ fn voters<'a>(facts: &'a Facts, inventory: &'a Inventory, newest: &Summary) -> V
                 && other.index > summary.index
         });
         let is_voter = inventory.is_ours(summary) && newest.has_voter(summary);
-        // Raft peers know a member by its server's name, so its data must normally go back to that
-        // server. The only member of a cluster has no peers, so any server can use its data. Prefer
-        // `berth-0` for unused data of such a member, so that the StatefulSet can shrink.
+        // Raft peers know a member by its server's name, so the member's data must normally go back
+        // to the same server. A cluster with a single member is the exception: there are no peers,
+        // so any server can use the data. If no server has mounted that data, prefer `berth-0`, so
+        // that the StatefulSet can shrink.
         let is_alone = newest.voters.len() + newest.learners.len() == 1;
         let first = facts.servers.first();
         let first = first.filter(|own| is_alone && facts.silent_node_of(own).is_none());
@@ -164,14 +171,15 @@ fn voters<'a>(facts: &'a Facts, inventory: &'a Inventory, newest: &Summary) -> V
             });
         }
     }
-    // A membership has at most four voters, even during a change. The limit keeps copies of folders
-    // from making the number of subsets explode.
+    // A cluster has at most four voters, even during a membership change. But copied folders can
+    // add more entries, and the caller tries every subset of this list. So limit its length.
     voters.truncate(8);
     voters
 }
 
-/// Returns a goal that waits for disks which may hold a raft member's data, but whose contents no
-/// node or server has reported yet. Returns `None` if there is no such disk.
+/// Returns a goal that waits until the contents of certain disks have been reported. These are the
+/// disks that might hold a raft member's data, and that no node or server has described yet.
+/// Returns `None` if there is no such disk.
 fn wait_for_disks<'a>(facts: &'a Facts, inventory: &Inventory) -> Option<Goal<'a>> {
     let record = &facts.record;
     let is_unread = |node: &str, folder: &str| {

@@ -1,5 +1,8 @@
-//! Chooses which of the four situations applies: an administrator is rebuilding the cluster, it has
-//! a leader, it is yet to be created, or it has lost its leader.
+//! Chooses how to plan, depending on which of four situations applies:
+//! * An administrator is rebuilding the raft cluster.
+//! * The cluster has a leader.
+//! * The cluster has not been created yet.
+//! * The cluster has lost its leader.
 
 use std::time::Duration;
 
@@ -14,11 +17,12 @@ use crate::{founding, outage, recording, serving, upkeep, volumes};
 /// no progress within this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 /// A manual rebuild counts as finished if the cluster has a leader and berthctl has recorded no
-/// progress for this long. Once the first server runs, berthctl waits at most five minutes for each
-/// of the other two servers, which makes ten minutes.
+/// progress for this long. Ten minutes is berthctl's longest wait after the first server has
+/// started: five minutes for each of the other two servers.
 const FINISHED_AFTER: Duration = Duration::from_secs(600);
 
-/// Returns the operator's next step, and the reason why the servers wait.
+/// Returns the operator's next step. If the servers are waiting for something, the result also
+/// explains what.
 pub fn plan(facts: &Facts) -> Decision {
     let inventory = &Inventory::of(facts);
     let leader = facts.leader.as_ref();
@@ -38,9 +42,9 @@ pub fn plan(facts: &Facts) -> Decision {
     decision
 }
 
-/// Returns false if the leader belongs to an old cluster that a newer cluster has replaced. The
-/// planner then acts as if there were no leader, and treats that server's data as one more possible
-/// source for a rebuild.
+/// Returns false if the leader belongs to an old raft cluster that has since been replaced. The
+/// planner then acts as if there were no leader. The old leader's data is just one more candidate
+/// to rebuild from.
 fn is_current(facts: &Facts, inventory: &Inventory, leader: &Leader) -> bool {
     match recording::summary_of(facts, leader) {
         Some(summary) => !inventory.is_replaced(summary),
@@ -52,7 +56,7 @@ fn is_current(facts: &Facts, inventory: &Inventory, leader: &Leader) -> bool {
     }
 }
 
-/// Plans for the time in which `kubectl berth restore` or `kubectl berth recover` is running. The
+/// Chooses the next step while `kubectl berth restore` or `kubectl berth recover` is running. The
 /// operator then takes only the steps that those commands need, such as providing volumes.
 fn assist(facts: &Facts, leader: Option<&Leader>, progress: &str) -> Decision {
     let is_abandoned = progress.is_empty() && facts.lock_age > ABANDONED_AFTER;

@@ -1,6 +1,6 @@
 //! Rebuilds the raft cluster after a majority of the voters have lost their data. One server
-//! creates a new cluster from the best data that are left. It then adds the claims (static
-//! addresses) from the backup copy that the operator keeps in Kubernetes.
+//! creates a new cluster from the best remaining data. That server then adds the claims (static
+//! addresses) from a backup that the operator keeps in Kubernetes.
 
 use std::time::Duration;
 
@@ -47,8 +47,8 @@ pub fn plan<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Goal<'a> {
     }
     if let Some((reason, command)) = command_to_run(facts, inventory, source) {
         let mut fixes = before_a_command(facts, source.map(|data| data.node).into_iter());
-        // If the administrator is to recover from surviving data (`source`), start a server on
-        // those data now. That shows whether they are intact.
+        // If the advice is to run `kubectl berth recover` on the surviving data (`source`), start a
+        // server on that data now. This shows whether the data is intact.
         let source = source.filter(|_| command == Fix::Recover);
         fixes.push(command);
         return Goal {
@@ -87,7 +87,8 @@ pub fn plan<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Goal<'a> {
     goal
 }
 
-/// Waits for the server that has the order to rebuild, while it runs and has not finished.
+/// Returns a goal that waits for the server that was ordered to rebuild the cluster. Returns `None`
+/// if no order is pending, or if that server has finished or is unable to rebuild.
 fn wait_for_builder(facts: &Facts) -> Option<Goal<'static>> {
     let order = facts.pending_order()?;
     let claim_uid = order.builder.claim_uid.as_ref();
@@ -108,11 +109,11 @@ fn wait_for_builder(facts: &Facts) -> Option<Goal<'static>> {
     Some(Goal::waiting(Finding::new(cause, inspect)))
 }
 
-/// Chooses the best readable data of this installation to rebuild from. Also returns notes about
-/// any newer data that are not used.
+/// Chooses the data to rebuild from: the best readable data that belongs to this installation. If
+/// newer data exists but is not used, this also returns notes that say so.
 ///
-/// Data on a node that cannot run a server are skipped, unless they belong to a member of the
-/// newest cluster.
+/// The data of the newest cluster's members is considered on any node. Other data is considered
+/// only if its node can run a server.
 fn choose_source<'a>(
     facts: &Facts,
     inventory: &'a Inventory,
@@ -165,8 +166,8 @@ fn describe_loss(facts: &Facts, inventory: &Inventory, source: Option<&Data>) ->
     parts.join("; ")
 }
 
-/// Returns `None` if the operator may rebuild the cluster automatically. Otherwise returns the
-/// reason why it may not, and the command with which an administrator would lose the least data.
+/// Returns `None` if an automatic rebuild is allowed. Otherwise returns the reason why not, and a
+/// command for the administrator to run. The command is the one that loses the least data.
 fn command_to_run(
     facts: &Facts,
     inventory: &Inventory,
@@ -193,9 +194,10 @@ fn command_to_run(
         (None, Some(_)) => Fix::Restore,
         (None, None) => Fix::BeginAnew,
     };
-    // Unreadable data may be repairable, so an automatic rebuild normally must not discard them. It
-    // may do so in two cases: another member's data contain everything that they did, or an
-    // administrator has deleted their PVC.
+    // Unreadable data might be repairable, so an automatic rebuild normally must not discard it.
+    // There are two exceptions:
+    // - Another member has everything that the unreadable data contained.
+    // - An administrator has deleted the PVC of the unreadable data.
     let mut damaged = mounted.filter(|data| data.damage.is_some());
     let has_everything = source.and_then(|data| data.summary).is_some_and(|own| {
         let mut lost = damaged.clone().flat_map(|data| data.summary);
@@ -219,8 +221,8 @@ fn command_to_run(
     Some((reason.to_owned(), command))
 }
 
-/// Returns a goal that starts a server on `source`, the data to rebuild from. Also returns that
-/// server, once it runs on those data and is able to rebuild the cluster.
+/// Returns a goal that starts a server on `source`, the data to rebuild from. The second value is
+/// that server. It is `None` until the server is running on `source` and is able to rebuild.
 fn start_on<'a>(facts: &'a Facts, source: &Data<'a>) -> (Goal<'a>, Option<&'a Server>) {
     let owner = source.summary.and_then(|own| facts.server(&own.server));
     let servers = source.server.into_iter().chain(owner).chain(&facts.servers);

@@ -9,33 +9,37 @@ use serde::{Deserialize, Serialize};
 /// The names of all servers that the StatefulSet can have, in the order of their ordinals.
 pub const SERVERS: [&str; 3] = ["berth-0", "berth-1", "berth-2"];
 
-/// The last known state of the raft cluster. The record tells the planner on which nodes to expect
-/// the servers' data. It does not prove that the data still exist; only a report from the disk
-/// does.
+/// The last known state of the raft cluster. The record tells the planner which nodes should hold
+/// the servers' data. Only a report about the disk itself can prove that the data is still there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Record {
-    /// A number that grows with each change of the record. Nodes remember the record with the
-    /// highest number, so that a restore of etcd cannot erase it.
+    /// A number that grows with each change to the record. Each node keeps a copy of the highest
+    /// version that it has seen. So the latest record survives even if etcd is restored from a
+    /// backup.
     pub version: u64,
-    /// The newest cluster and its membership. No server starts on the data of a cluster that this
-    /// one replaces. During a rebuild, the list of voters is empty until the new cluster has a
-    /// leader.
+    /// The newest raft cluster and its members. Servers refuse to start on the data of the older
+    /// clusters that it replaces. During a rebuild, this summary lists no voters until the new
+    /// cluster has a leader.
     pub cluster: Option<Summary>,
     pub voters: BTreeSet<String>,
     pub learners: BTreeSet<String>,
-    /// Maps each member to the node and volume that it had when it last worked.
+    /// Maps each member's name to the node and volume on which that member was last seen working.
     pub hosts: BTreeMap<String, Host>,
-    /// True if the record came from a backup or from a node, and no leader has confirmed it since.
-    /// Kubernetes may then have forgotten Nodes, so a missing Node does not prove a loss of data.
+    /// True if the record came from a backup or from a node's copy, and no leader has confirmed it
+    /// since. In that case a Node object can be missing only because etcd was restored. So a
+    /// missing Node does not prove that the data on its disk is lost.
     pub is_unconfirmed: bool,
     /// The uid of the PVC on which a new cluster is to be created.
     pub bootstrap_claim: Option<String>,
-    /// The uids of the PVCs to delete as soon as their servers are no longer raft members. Such a
-    /// server can then join again with an empty volume. If an administrator has removed a member,
-    /// its PVC is not listed here, so that server stays out of the cluster.
+    /// The uids of the PVCs that the operator will delete. Each PVC is deleted once its server has
+    /// left the raft cluster, so that the server can rejoin with an empty volume.
+    ///
+    /// If an administrator removes a member, that member's PVC is not listed here. The server keeps
+    /// its PVC, and so stays out of the cluster.
     pub retiring: BTreeSet<String>,
-    /// A node from which a new server could not join. New volumes go to other nodes if possible.
+    /// A node on which a new server failed to join the cluster. New volumes go to other nodes if
+    /// possible.
     pub avoided_node: Option<String>,
 }
 
@@ -84,9 +88,9 @@ impl Record {
         replicas_for(self.voters.union(&self.learners).map(String::as_str))
     }
 
-    /// Compares the record that a node has stored (`memory`) with the one in Kubernetes
-    /// (`published`). If `memory` is newer, it is returned, and the node must report it to the
-    /// operator. Otherwise `memory` is overwritten with `published`.
+    /// Compares a node's own copy of the record (`memory`) with the record in Kubernetes
+    /// (`published`). If `memory` is newer, this returns it, and the node must report it to the
+    /// operator. Otherwise this overwrites `memory` with `published`.
     pub fn remember(memory: &mut Self, published: &Self) -> Option<Self> {
         let clusters = memory.cluster.as_ref().zip(published.cluster.as_ref());
         let knows_successor = clusters.is_some_and(|(own, other)| own.supersedes(other));

@@ -8,7 +8,7 @@ use crate::decision::Step;
 use crate::facts::{Facts, Leader, Server};
 use crate::record::{Host, Record};
 
-/// Returns the step that stores `record` under a version that is higher than any known one.
+/// Returns a step that stores `record` with a new version number, higher than all known versions.
 pub fn store(facts: &Facts, mut record: Record) -> Step {
     let versions = memories(facts)
         .chain([&facts.record])
@@ -18,14 +18,14 @@ pub fn store(facts: &Facts, mut record: Record) -> Step {
     Step::Record(Box::new(record))
 }
 
-/// Returns the records that nodes have stored and that are newer than the record in Kubernetes, as
-/// happens after a restore of etcd.
+/// Returns the copies of the record that nodes have reported. A node reports its copy only if the
+/// copy is newer than the record in Kubernetes, for example after etcd was restored.
 fn memories(facts: &Facts) -> impl Iterator<Item = &Record> {
     let believed = facts.nodes.values().filter(|node| facts.is_believed(node));
     believed.filter_map(|node| node.report.as_ref()?.memory.as_ref())
 }
 
-/// Returns the leader's own description of its data.
+/// Returns the summary that the leading server has reported about its own data.
 pub fn summary_of<'a>(facts: &'a Facts, leader: &Leader) -> Option<&'a Summary> {
     let mut summaries = facts.servers.iter().filter_map(Server::summary);
     summaries.find(|own| own.cluster_id == leader.cluster_id && own.member_id == leader.member_id)
@@ -41,8 +41,9 @@ pub fn host_of(facts: &Facts, server: &Server) -> Option<Host> {
 }
 
 /// Returns a step that corrects the record in Kubernetes if it is out of date. Newer information
-/// can come from a record that a node has stored, from a server's disk, or from the backup copy of
-/// the ledger. Once the record names the newer cluster, the servers stop using the old cluster's
+/// can come from a node's copy of the record, from a server's disk, or from the ledger's backup.
+///
+/// If the correction names a newer raft cluster, the servers then stop using the old cluster's
 /// data.
 pub fn correct(facts: &Facts, inventory: &Inventory, has_leader: bool) -> Option<Step> {
     let record = &facts.record;
@@ -73,11 +74,12 @@ pub fn correct(facts: &Facts, inventory: &Inventory, has_leader: bool) -> Option
     facts.has_begun.then(|| store(facts, corrected))
 }
 
-/// Returns a step that writes the raft members, as the leader reports them, to the record. Returns
-/// `None` if the record is up to date.
+/// Returns a step that updates the record with the leader's list of raft members. Returns `None` if
+/// the record is up to date.
 ///
-/// `leaving` is a server that is about to be removed. A voter cannot be demoted to a learner, so
-/// that server must later join again without data. Its PVC is therefore marked for deletion.
+/// `leaving` is a server that is about to be removed from the cluster. A voter cannot be demoted to
+/// a learner, so the server must later rejoin with an empty volume. The step therefore marks that
+/// server's PVC for deletion.
 pub fn record_members(facts: &Facts, leader: &Leader, leaving: Option<&Server>) -> Option<Step> {
     let before = &facts.record;
     let names = |is_voter: bool| {

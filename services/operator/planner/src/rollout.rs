@@ -1,8 +1,9 @@
 //! Replaces outdated server pods that the StatefulSet controller would not replace by itself.
 //!
-//! The chart's admission policy blocks that controller's rollout while a server is not ready, and
-//! whenever a new template changes the nodes that the servers may use. The controller also waits
-//! forever for a spare server that has no node.
+//! That controller's rollout stalls in three cases:
+//! * A server is not ready, so the chart's admission policy blocks the rollout.
+//! * The new pod template changes which nodes the servers can use. The policy blocks this too.
+//! * A spare server's pod cannot be scheduled, and the controller waits for it forever.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use crate::facts::{Facts, Server};
 use crate::obstacles::has_failed;
 use crate::volumes::restart;
 
-/// How long all servers must have been unchanged before the operator replaces a running server's
-/// pod. The delay lets the StatefulSet controller replace the pod first, and lets a raft election
-/// finish.
+/// Before it replaces a running server's pod, the operator waits until no server has changed for
+/// this long. The delay gives the StatefulSet controller a chance to replace the pod first. It also
+/// lets a raft election finish.
 const REPLACE_AFTER: Duration = Duration::from_secs(15);
 
 pub fn is_outdated(server: &Server) -> bool {
@@ -36,15 +37,16 @@ pub fn next_step(facts: &Facts) -> Option<Step> {
             !own.is_running()
         }
     };
-    // An updated server that is down may show that the new template is broken.
+    // If a server already has the new pod template and is down, the template might be broken.
     let is_template_suspect = needed.clone().filter(is_down).any(|own| !is_outdated(own));
     let are_all_ready = needed.clone().all(Server::is_ready);
     let is_calm = needed.clone().all(|own| own.age > REPLACE_AFTER);
     let may_restart = |server: &&Server| {
         let is_harmless = is_calm && !is_template_suspect && (are_all_ready || !server.is_ready());
-        // Restart a pod only if its replacement can return to the same data. That needs a usable
-        // node. Also, deleting the pod completes a pending deletion of its PVC, and a StorageClass
-        // other than Berth's may then delete the data.
+        // Restart a pod only if the new pod will get the same data. This has two conditions. First,
+        // the node must be usable. Second, with a StorageClass other than Berth's, the PVC must not
+        // be terminating. Deleting the pod would let the PVC's deletion finish, and such a class
+        // might then delete the data.
         let can_return = facts.node_of(server).is_some_and(|node| node.is_usable())
             && server
                 .claim
@@ -52,8 +54,8 @@ pub fn next_step(facts: &Facts) -> Option<Step> {
                 .is_some_and(|claim| !claim.is_deleting || facts.settings.makes_volumes);
         can_return && (is_harmless || has_failed(server) && !has_leader)
     };
-    // Learners go first, so that the new template is tried before a voter gets it. Among voters,
-    // the order is that of the StatefulSet controller.
+    // Restart learners first, to test the new template before a voter gets it. Restart voters from
+    // the highest ordinal down, as the StatefulSet controller does.
     let candidates = outdated.filter(may_restart);
     restart(candidates.max_by_key(|own| !facts.record.voters.contains(&own.name))?)
 }

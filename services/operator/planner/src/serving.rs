@@ -1,4 +1,4 @@
-//! Plans for a cluster that has a leader.
+//! Chooses the operator's next step while the raft cluster has a leader.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::volumes::{self, discard};
 use crate::votes::Votes;
 use crate::{obstacles, order, recording, rollout, upkeep};
 
-/// How long a new server may take to start copying the cluster's data. After that, its node is
-/// considered broken.
+/// How long the operator waits for a new server to start copying the cluster's data. After that,
+/// the server's node is considered broken.
 const JOINED_WITHIN: Duration = Duration::from_secs(120);
 
 pub fn plan(facts: &Facts, inventory: &Inventory, leader: &Leader) -> Decision {
@@ -28,8 +28,8 @@ pub fn plan(facts: &Facts, inventory: &Inventory, leader: &Leader) -> Decision {
     };
     let (finish, unfinished) = order::finish(facts, leader);
     let mut servers = facts.servers.iter();
-    // Update the record and the pods' labels before changing any member or volume. Otherwise they
-    // would be out of date if a crash or an eviction came right after the change.
+    // Update the record and the pods' labels before changing any member or volume. In the opposite
+    // order, a crash or an eviction right after the change would find the record and labels stale.
     let step = (!facts.has_begun)
         .then_some(Step::Begin)
         .or_else(|| recording::record_members(facts, leader, leaving))
@@ -52,8 +52,8 @@ pub fn plan(facts: &Facts, inventory: &Inventory, leader: &Leader) -> Decision {
     }
 }
 
-/// Returns true if the step could destroy data that are newer than the leader's. A server can have
-/// such data after the leader's disk was restored to an earlier state.
+/// Returns true if the step could destroy data that is newer than the leader's data. A server can
+/// be ahead of the leader if the leader's disk was restored to an earlier state.
 fn would_lose_data(facts: &Facts, leader: &Leader, step: &Step) -> bool {
     let Step::Discard { server, .. } = step else {
         return false;
@@ -65,9 +65,10 @@ fn would_lose_data(facts: &Facts, leader: &Leader, step: &Step) -> bool {
     is_ahead && !facts.settings.makes_volumes
 }
 
-/// Returns a step that deletes the server's PVC and pod if its data are outdated. The data are
-/// outdated if a newer cluster has replaced their cluster, or if a newer raft member with the same
-/// name has replaced their member.
+/// Returns a step that deletes the server's PVC and pod if the server's data is outdated. The data
+/// is outdated in two cases:
+/// * It belongs to an old raft cluster that has been replaced.
+/// * It belongs to an old raft member, and a new member now has the same name.
 fn discard_outdated(
     facts: &Facts,
     inventory: &Inventory,
@@ -79,17 +80,17 @@ fn discard_outdated(
     let has_successor = server.has_state(State::Retired)
         && members.iter().any(|member| member.name == server.name)
         && members.iter().all(|member| member.id != own.member_id);
-    // A StorageClass other than Berth's may delete the data together with the PVC. So with such a
-    // class, keep a PVC whose data belong to another installation.
+    // A StorageClass other than Berth's might delete the data together with the PVC. With such a
+    // class, keep the PVC if it holds the data of another Berth installation.
     let is_dispensable = facts.settings.makes_volumes || inventory.is_ours(own);
     let reason = "its data are outdated, so it copies those of the other servers";
     discard(server, reason)
         .filter(|_| is_dispensable && (has_successor || inventory.is_replaced(own)))
 }
 
-/// Returns a step that moves a server to another node if it has never managed to join from its
-/// present node. The first step records the present node as one to avoid, because the scheduler
-/// would otherwise choose it again.
+/// Returns a step that helps a server which has never managed to join the cluster from its node.
+/// Moving that server takes two steps. The first records the node as one to avoid, because the
+/// scheduler would otherwise choose it again. The second deletes the server's PVC and pod.
 fn move_stuck_server(facts: &Facts) -> Option<Step> {
     let server = facts.active_servers().find(|server| {
         let host = facts.record.hosts.get(&server.name);
@@ -103,7 +104,8 @@ fn move_stuck_server(facts: &Facts) -> Option<Step> {
     let node = server
         .node()
         .filter(|_| has_ready_node && facts.settings.makes_volumes)?;
-    // If the server is stuck on a second node too, the nodes are not the cause.
+    // Move the server only off the node that was recorded. If it gets stuck on a second node too,
+    // the nodes are not the cause, and another move would not help.
     if let Some(avoided) = &facts.record.avoided_node {
         let reason = "it could not join from its node. Repair that node, or cordon it";
         return discard(server, reason).filter(|_| avoided == node);
@@ -115,9 +117,11 @@ fn move_stuck_server(facts: &Facts) -> Option<Step> {
     Some(recording::store(facts, record))
 }
 
-/// Returns a finding that explains why a server has not worked for a while, or why its pod cannot
-/// be updated to the new pod template. A server that is not a raft member and has no node gets no
-/// finding, because that is normal in a small cluster.
+/// Returns a message for administrators if the server has a lasting problem. Either the server has
+/// not worked for a while, or its pod cannot be updated to the new template.
+///
+/// In a small cluster, it is normal for a spare server to have no node and not to be a raft member.
+/// Such a server is not reported.
 fn explain(facts: &Facts, server: &Server) -> Option<Finding> {
     let is_spare = server.node().is_none() && !facts.record.has_member(&server.name);
     if is_spare || server.age < obstacles::STARTED_WITHIN {

@@ -1,5 +1,5 @@
-//! Computes the pods' labels and annotations, the number of replicas, and the operators' disruption
-//! budget. All of them follow from the members and the nodes.
+//! Computes the labels and annotations of the servers' pods, the replica counts, and the operators'
+//! disruption budget. All of these are derived from the raft members and the nodes.
 
 use crate::decision::{Eviction, Marks, Step};
 use crate::facts::{Facts, Server};
@@ -22,16 +22,16 @@ fn marks(facts: &Facts, server: &Server, votes: Option<&Votes>) -> Marks {
     let record = &facts.record;
     let is_own = |uid: &Option<String>| uid.is_some() && uid.as_ref() == server.claim_uid();
     let order = facts.pending_order();
-    // The other servers are told to join only once the ConfigMap `berth-cluster` exists
-    // (`has_begun`). Until then the first server is the only member, so it can start over without
-    // leaving a second cluster behind.
+    // The first server creates the cluster. The other servers are told to join only after the
+    // ConfigMap `berth-cluster` exists (`has_begun`). Until then the first server is the only
+    // member. So if it has to start over, no other server is left running the abandoned cluster.
     let start = match order.filter(|order| is_own(&order.builder.claim_uid)) {
         Some(order) => Some(order.text()),
         None if facts.has_begun => Some("existing".to_owned()),
         None => is_own(&record.bootstrap_claim).then(|| "new".to_owned()),
     };
-    // Once enough servers are scheduled, the leader adds voters by itself, perhaps before the
-    // operator checks again. So the pods must already be protected from eviction.
+    // Once enough servers are scheduled, the leader adds voters by itself. That can happen before
+    // the operator's next check, so protect the pods from eviction in advance.
     let may_grow = scheduled(facts) >= facts.settings.min_voters.max(3);
     let has_one_voter = record.voters.len() == 1;
     let present = server.pod.as_ref().map(|pod| pod.marks.eviction);
@@ -54,16 +54,17 @@ fn scheduled(facts: &Facts) -> usize {
     facts.servers.iter().filter_map(Server::pod_node).count()
 }
 
-/// Returns the number of nodes that run a server, or could.
+/// Returns the number of nodes that either run a server or are able to run one.
 fn server_nodes(facts: &Facts) -> usize {
     let usable = facts.nodes.values().filter(|node| node.is_usable()).count();
     usable.max(scheduled(facts) + facts.free_nodes().count())
 }
 
-/// Returns the replica count that the servers' StatefulSet should have. If the operator manages
-/// that count, it follows the number of usable nodes, because a pod that cannot be scheduled would
-/// block every rollout and `helm --wait`. A StatefulSet that an administrator has scaled to zero
-/// stays at zero.
+/// Returns the replica count that the servers' StatefulSet should have.
+///
+/// If the operator manages the count, the count follows the number of usable nodes. An extra pod
+/// could not be scheduled, and would block every rollout and `helm --wait`. If an administrator has
+/// scaled the StatefulSet to zero, the count stays at zero.
 pub fn size(facts: &Facts, placements: &[Placement]) -> usize {
     let settings = &facts.settings;
     if !settings.follows_nodes || settings.size == 0 {
@@ -94,9 +95,10 @@ pub fn adjust_operators(facts: &Facts, votes: Option<&Votes>) -> Option<Step> {
     if operators.size > 0 && size != operators.size {
         return Some(Step::ScaleOperators(size));
     }
-    // A server's eviction can be blocked until an operator has changed the raft voters. While that
-    // is possible, a disruption budget must keep one operator running. Otherwise a drain of all
-    // nodes could evict the operators first, and then never finish.
+    // Sometimes a server's eviction is blocked until an operator has changed the raft voters.
+    // Whenever such a block could occur, a disruption budget must keep one operator running.
+    // Otherwise a drain of all nodes could evict the operators first, and then wait forever to
+    // evict the server.
     let mut servers = facts.servers.iter();
     let may_hold = facts.record.voters.len() > 1
         || votes.is_some_and(|votes| servers.any(|own| votes.must_stay(own)));

@@ -1,20 +1,23 @@
-//! Moves each server to the node and data folder where it is needed. A PVC and its volume only
-//! serve to mount a folder, so they are replaced whenever they point to the wrong one.
+//! Moves each server to the node and data folder where it is needed. A PVC and its volume are only
+//! a means of mounting a folder. If they point to the wrong folder, the operator replaces them.
 
 use std::time::Duration;
 
 use crate::decision::Step;
 use crate::facts::{Facts, Server};
 
-/// How long a pod may wait for a missing PVC before the operator deletes the pod. The StatefulSet
-/// controller is only guaranteed to create a missing PVC when it creates a new pod.
+/// How long the operator lets a pod wait for a missing PVC before deleting the pod. Deleting the
+/// pod helps because the StatefulSet controller is only guaranteed to create a PVC along with a new
+/// pod.
 const CLAIMED_WITHIN: Duration = Duration::from_secs(3);
-/// How long to wait for a backup tool to restore a PVC's missing volume before the PVC is deleted.
-/// This applies only to StorageClasses other than Berth's.
+/// If a PVC's volume is missing, a backup tool might still restore it. The operator waits this long
+/// before it deletes the PVC. This applies only to StorageClasses other than Berth's.
 const RESTORED_WITHIN: Duration = Duration::from_secs(120);
-/// How long a non-voting server may occupy a node that a voter with a network disk needs. After
-/// that, its pod is deleted. The time is longer than the scheduler's backoff, so the voter's pod is
-/// first in the scheduling queue when the node becomes free.
+/// A voter with a network disk can be left without a node because a non-voting server occupies the
+/// last one. The operator deletes the non-voting server's pod after this time.
+///
+/// The time is longer than the scheduler's backoff. So the voter's pod is first in the scheduling
+/// queue when the node becomes free.
 const IN_THE_WAY_FOR: Duration = Duration::from_secs(20);
 
 /// The node and folder on which a server must run.
@@ -34,8 +37,8 @@ impl Placement<'_> {
     }
 }
 
-/// Returns the current node and folder of each raft member that still has the PVC that the record
-/// lists for it.
+/// Returns the current node and folder of each raft member. A member is left out if its PVC is no
+/// longer the one listed in the operator's record.
 pub fn recorded_placements(facts: &Facts) -> Vec<Placement<'_>> {
     let mut placements: Vec<Placement> = Vec::new();
     for server in facts.active_servers() {
@@ -70,9 +73,10 @@ pub fn restart(server: &Server) -> Option<Step> {
     server.live_pod().map(|_| Step::Restart { server: name })
 }
 
-/// Returns a step that deletes a PVC and pod that conflict with `placements`. Either the server's
-/// volume is not the one that its placement requires, or the server occupies a node or folder that
-/// another server needs.
+/// Returns a step that deletes a server's PVC and pod if they conflict with `placements`. There are
+/// two kinds of conflict:
+/// * The server's volume points to a different node or folder than its placement requires.
+/// * The server occupies a node or folder that another server needs.
 pub fn clear(facts: &Facts, placements: &[Placement]) -> Option<Step> {
     facts.servers.iter().find_map(|server| {
         let own = placements.iter().find(|own| own.server.name == server.name);
@@ -90,8 +94,8 @@ pub fn clear(facts: &Facts, placements: &[Placement]) -> Option<Step> {
     })
 }
 
-/// Returns a step that creates the volume for a server in `placements` whose PVC has none yet. The
-/// volume points to the node and folder in that server's placement.
+/// Finds a server in `placements` whose PVC has no volume yet, and returns a step that creates the
+/// volume. The volume points to the node and folder in that server's placement.
 pub fn provision_placed(facts: &Facts, placements: &[Placement]) -> Option<Step> {
     let waiting = placements
         .iter()
@@ -104,8 +108,10 @@ pub fn provision_placed(facts: &Facts, placements: &[Placement]) -> Option<Step>
 }
 
 /// Returns a step that creates a volume with an empty folder for one of the first `size` servers.
-/// The volume goes on the node that the scheduler has chosen, unless that node is unusable, is
-/// known to be broken, or is needed by another server.
+///
+/// The volume normally goes on the node that the scheduler has chosen. Another node is preferred if
+/// a server has failed to join from the chosen one. A node that is unusable, or that another server
+/// needs, never gets the volume.
 pub fn provision_empty(facts: &Facts, placements: &[Placement], size: usize) -> Option<Step> {
     let is_needed = |node: &str| {
         let mut holders = facts.servers.iter().take(size);
@@ -119,9 +125,9 @@ pub fn provision_empty(facts: &Facts, placements: &[Placement], size: usize) -> 
         let selected = claim.selected_node.as_ref()?;
         let free = facts.free_nodes().filter(|(name, _)| !is_needed(name));
         let (node, _) = free.min_by_key(|(name, node)| {
-            // Avoid a node from which joining has failed only while there is a leader. Without a
-            // leader no server joins, and berthctl's helper pod needs the volume on the node that
-            // the scheduler has chosen.
+            // If a server has failed to join from a node, avoid that node, but only while there is
+            // a leader. Without a leader, no server can join anyway. Also, berthctl's helper pod
+            // then needs its volume on the node that the scheduler has chosen.
             let is_avoided =
                 facts.leader.is_some() && facts.record.avoided_node.as_ref() == Some(*name);
             (is_avoided, *name != selected, !node.is_ready)
@@ -139,7 +145,8 @@ fn needs_volume(facts: &Facts, server: &Server) -> bool {
     facts.settings.makes_volumes && claims.any(|own| own.volume.is_none() && !own.is_deleting)
 }
 
-/// Returns a step for a server whose pod Kubernetes would leave unscheduled forever.
+/// Finds a server's pod that Kubernetes would leave unscheduled forever, and returns a step that
+/// unblocks it.
 pub fn unblock(facts: &Facts) -> Option<Step> {
     let is_unscheduled = |own: &&Server| own.live_pod().is_some_and(|pod| pod.node.is_none());
     facts
@@ -177,12 +184,13 @@ pub fn unblock(facts: &Facts) -> Option<Step> {
         })
 }
 
-/// Returns a step that binds the server's pod directly to `node`, which has its volume. This is
-/// needed if the scheduler has chosen another node for this server's PVC, or has chosen `node` for
-/// another server's PVC.
+/// Returns a step that bypasses the scheduler and binds the server's pod to `node`, where the
+/// server's volume is. This is needed in two cases:
+/// * The scheduler has chosen another node for this server's PVC.
+/// * The scheduler has chosen `node` for another server's PVC.
 ///
-/// The scheduler reserves a node for a pod while it waits for that pod's volume. So two spare
-/// servers could reserve `node` in turn, and keep this server off it forever.
+/// While a pod's volume is being provisioned, the scheduler reserves a node for that pod. So two
+/// spare servers could take turns reserving `node`, and this server would never get it.
 fn bind(facts: &Facts, server: &Server, node: &str) -> Option<Step> {
     let is_contested = facts.servers.iter().any(|other| {
         let selected = other
@@ -206,8 +214,8 @@ fn bind(facts: &Facts, server: &Server, node: &str) -> Option<Step> {
     })
 }
 
-/// Returns a step that deletes a non-voting server's pod, so that the voter `waiting` can be
-/// scheduled on the node that this frees.
+/// Returns a step that frees a node for the voter `waiting`, by deleting the pod of a non-voting
+/// server.
 fn make_room(facts: &Facts, waiting: &Server) -> Option<Step> {
     let voters = &facts.record.voters;
     let is_crowded = facts.leader.is_none() && facts.free_nodes().next().is_none();

@@ -1,8 +1,9 @@
-//! Decides which servers are raft voters while there is a leader: three if there are three usable
-//! nodes, and otherwise one.
+//! Decides which servers are raft voters. This module is used only while there is a leader. The
+//! cluster gets three voters if at least three nodes are usable, and one voter otherwise.
 //!
-//! The leader makes two kinds of change without the operator. It promotes the second and third
-//! voter. It also lets a server that has lost its data replace the old voter of the same name.
+//! The leader makes two kinds of change without the operator:
+//! * It promotes learners to become the second and third voters.
+//! * If a voter loses its data and rejoins, the leader replaces the old member with the new one.
 
 use std::time::Duration;
 
@@ -11,17 +12,20 @@ use crate::facts::{Facts, Leader, Server};
 use crate::record::ordinal;
 use crate::volumes::{discard, restart};
 
-/// How long the operator waits before it reacts to a deleted Node, or to exactly two voters. That
-/// gives an administrator time to restart the kubelet, or to finish a manual change.
+/// How long the operator waits before reacting when a Node is deleted, or when the cluster has
+/// exactly two voters. The delay gives an administrator time to restart the kubelet, or to finish
+/// changing the voters by hand.
 pub const GRACE: Duration = Duration::from_secs(30);
-/// If a server stays unscheduled for this long although some nodes have no server, those nodes no
-/// longer count as available. They may be full, or in the wrong zone.
+/// If a server stays unscheduled for this long, the operator stops counting the free nodes as
+/// available. The scheduler is evidently rejecting those nodes, perhaps because they are full or in
+/// the wrong zone.
 const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);
-/// How long the operator waits for new nodes before it reduces the voters of a cluster whose nodes
-/// are all being removed. Moving the servers to new nodes is better, because the ledger's history
-/// would be lost together with the last server.
+/// When all nodes are being removed, the operator waits this long for new nodes before it reduces
+/// the number of voters. Moving the servers to new nodes is the better outcome. If the last server
+/// goes away, the ledger's history is lost with it.
 const NEW_NODES_WITHIN: Duration = Duration::from_secs(120);
-/// How long a free node may take to become ready. After that it is considered broken.
+/// How long the operator waits for a node without a server to become ready. After that, the node is
+/// considered broken.
 const READY_WITHIN: Duration = Duration::from_secs(180);
 
 /// The state of the node that a server runs on, or last ran on.
@@ -30,12 +34,12 @@ enum Place {
     /// The server has no node, and is not a raft member.
     Nowhere,
     Usable,
-    /// The node is cordoned or tainted, which may be for maintenance.
+    /// The node is cordoned or tainted, perhaps only for maintenance.
     Paused,
     /// The Node was deleted, or the Helm values exclude it.
     Gone,
-    /// The node is unreachable, or its Node was deleted only just now. It may come back with the
-    /// server's data.
+    /// The node is unreachable, or its Node object was deleted moments ago. The node might still
+    /// come back with the server's data.
     Awaited,
 }
 
@@ -49,7 +53,8 @@ struct Replica<'a> {
     is_healthy: bool,
 }
 
-/// The servers and the free nodes, from which the next change of the voters is computed.
+/// The state of the servers and of the free nodes. It is used to decide the next change to the set
+/// of raft voters.
 pub struct Votes<'a> {
     facts: &'a Facts,
     leader: &'a Leader,
@@ -63,7 +68,8 @@ impl Replica<'_> {
         matches!(self.place, Place::Paused | Place::Gone)
     }
 
-    /// Returns true if the server no longer runs on its node, or must stop doing so.
+    /// Returns true if the server needs a new node. Either its node is deleted or excluded, or the
+    /// node is cordoned or tainted and the server's pod is no longer on it.
     fn has_left(&self) -> bool {
         self.place == Place::Gone || self.is_leaving() && self.server.pod_node().is_none()
     }
@@ -117,7 +123,7 @@ impl<'a> Votes<'a> {
         }
     }
 
-    /// Returns the next change of the members or of their volumes, if any is needed.
+    /// Returns the next change to the raft members or to their volumes, if one is needed.
     pub fn next_step(&self) -> Option<Step> {
         let change = match self.voters()[..] {
             [only] => self.hand_over(only).or_else(|| self.close_gap()),
@@ -131,8 +137,8 @@ impl<'a> Votes<'a> {
             .filter(|_| !self.leader.is_changing)
     }
 
-    /// Returns true if evicting this server now would stop the cluster, and the operator can
-    /// prevent that by changing the voters first.
+    /// Returns true if this server's eviction must wait until the operator has changed the voters.
+    /// That is the case if an eviction now would stop the cluster, but a later one would not.
     pub fn must_stay(&self, server: &Server) -> bool {
         let Some(replica) = ordinal(&server.name).and_then(|at| self.replicas.get(at)) else {
             return false;
@@ -149,7 +155,7 @@ impl<'a> Votes<'a> {
         self.replicas.iter().filter(|own| own.is_voter).collect()
     }
 
-    /// Returns true if a usable node has no voter on it.
+    /// Returns true if there is a usable node that runs no voter.
     fn has_room(&self) -> bool {
         let mut others = self.replicas.iter().filter(|own| !own.is_voter);
         self.has_spare_node
@@ -183,12 +189,13 @@ impl<'a> Votes<'a> {
         ((voter.is_leaving() || is_in_the_way) && voter.is_healthy).then_some(step)
     }
 
-    /// Returns the raft member with the highest ordinal, if a server with a lower ordinal (the gap)
-    /// will never get a node.
+    /// Detects a gap in the StatefulSet: a server that will never get a node, although a server
+    /// with a higher ordinal is a raft member. If there is a gap, returns the member with the
+    /// highest ordinal.
     ///
     /// For example, `berth-1` runs on the only node, and `berth-0` stays pending. A StatefulSet can
-    /// drop only its last pod, so it cannot shrink, and `helm --wait` would wait for `berth-0`
-    /// forever.
+    /// drop only its last pod, so it cannot get rid of `berth-0`. `helm --wait` would then wait for
+    /// `berth-0` forever.
     fn member_above_gap(&self) -> Option<&Replica<'a>> {
         let facts = self.facts;
         let may_return = facts
@@ -211,12 +218,12 @@ impl<'a> Votes<'a> {
         (has_gap && is_calm && can_shrink && is_full && highest.is_member).then_some(highest)
     }
 
-    /// Returns a step that frees the highest ordinal when a server with a lower ordinal cannot get
-    /// a node, so that the StatefulSet can shrink.
+    /// If a server with a low ordinal cannot get a node, returns a step that retires the server
+    /// with the highest ordinal. The StatefulSet can then shrink.
     ///
-    /// A learner is removed, and joins again under a lower ordinal. If the server is the cluster's
-    /// only member, its PVC is deleted but its data folder stays. The module `outage` then gives
-    /// that folder to `berth-0`.
+    /// If the highest server is a learner, the step removes it from the cluster, and a server with
+    /// a lower ordinal joins instead. If it is the cluster's only member, the step deletes its PVC
+    /// but keeps its data folder. The module `outage` then gives that folder to `berth-0`.
     fn close_gap(&self) -> Option<Step> {
         let highest = self.member_above_gap()?;
         if !highest.is_voter {
@@ -234,8 +241,9 @@ impl<'a> Votes<'a> {
         discard(server, reason).filter(|_| is_alone && self.leader.members.len() == 1)
     }
 
-    /// A cluster with two voters stops if either one fails. So one of them is removed if its node
-    /// is going away, or if no third voter can be added.
+    /// Returns a step that removes one of two voters, because a cluster with two voters stops if
+    /// either one fails. A voter is removed if its node is going away, or if no third voter can be
+    /// added.
     fn remove_one_of_two_voters(&self) -> Option<Step> {
         let keeper = self.voter_to_keep()?;
         let voters = self.voters();
@@ -253,8 +261,8 @@ impl<'a> Votes<'a> {
         let is_pool_drained = self.facts.operators.is_evicted
             && !self.has_spare_node
             && voters.iter().all(|voter| voter.is_leaving());
-        // Among the voters that have left their nodes, pick an unhealthy one first. A voter is only
-        // moved or removed while the other two are healthy.
+        // A voter is moved or removed only while the other two are healthy. So if several voters
+        // have left their nodes, pick an unhealthy one first.
         let absent = voters.iter().filter(|voter| voter.has_left());
         let absent = absent.min_by_key(|voter| voter.is_healthy);
         let absent = absent.or(voters.last().filter(|_| is_pool_drained))?;
@@ -265,7 +273,8 @@ impl<'a> Votes<'a> {
             return None;
         }
         if self.has_spare_node {
-            // A node that is still starting may turn out to be broken.
+            // Move the voter only once a free node is ready. A node that is still starting might
+            // turn out to be broken.
             let has_ready_node = self.facts.free_nodes().any(|(_, node)| node.is_ready);
             return self.move_away(absent).filter(|_| has_ready_node);
         }
@@ -277,8 +286,9 @@ impl<'a> Votes<'a> {
         self.remove(absent).filter(|_| is_for_good && can_shrink)
     }
 
-    /// Returns the voter to keep when the cluster shrinks to one. Among the healthy voters on
-    /// suitable nodes, it is the one with the lowest ordinal, so that the StatefulSet can shrink.
+    /// Returns the voter to keep when the cluster shrinks to one voter. The candidates are the
+    /// healthy voters on suitable nodes. The lowest ordinal wins, so that the StatefulSet can
+    /// shrink.
     fn voter_to_keep(&self) -> Option<&Replica<'a>> {
         let voters = self.voters();
         let are_all_leaving = voters.iter().all(|voter| voter.is_leaving());
@@ -292,9 +302,10 @@ impl<'a> Votes<'a> {
             .find(|voter| voter.is_healthy && voter.place == place)
     }
 
-    /// Returns the step that lets a server start on another node. A local volume ties the server to
-    /// its node, so its PVC is deleted. A network disk can be attached to the new node, so deleting
-    /// the pod is enough.
+    /// Returns a step that lets a server start on another node. If the server has a local volume,
+    /// the step deletes its PVC, because that volume ties the server to its node. If the server has
+    /// a network disk, the step deletes only the pod, because the disk can be attached to the new
+    /// node.
     fn move_away(&self, replica: &Replica) -> Option<Step> {
         let server = replica.server;
         if server.volume()?.node.is_some() {
@@ -307,9 +318,11 @@ impl<'a> Votes<'a> {
         }
     }
 
-    /// Returns a step that removes an unreachable learner which has the same name as a working
-    /// voter. Such a learner is left over if a server joined with an empty volume, and then went
-    /// back to its old data as a voter. The learner can never start again.
+    /// Returns a step that removes a leftover learner: one that is unreachable and has the same
+    /// name as a working voter.
+    ///
+    /// This happens when a server joins as a learner with an empty volume, and later returns to its
+    /// old data as a voter. The learner can never start again.
     fn remove_namesake(&self, voter: &Server) -> Option<Step> {
         let mut members = self
             .leader
@@ -324,12 +337,14 @@ impl<'a> Votes<'a> {
         })
     }
 
-    /// Returns a step that cleans up after a non-voting server which cannot return to its node. The
-    /// server is first removed from the raft cluster, and a later step deletes its PVC. For a
-    /// voter, this only removes a leftover learner with the same name.
+    /// Returns a step that cleans up after a server:
+    /// * If a non-voting server cannot return to its node, the step removes it from the raft
+    ///   cluster. A later step deletes its PVC.
+    /// * If the server is a voter, the step only removes a leftover learner with the same name.
     fn clean_up(&self, replica: &Replica) -> Option<Step> {
-        // Keep this server's data if no voter is on a usable node or can move to one, because the
-        // data may soon be needed. A voter whose Node was deleted does not count as able to move.
+        // The voters are safe if one of them is on a usable node or can move to one. A voter whose
+        // Node was deleted does not count as able to move. If the voters are not safe, keep this
+        // server's data, because it might soon be needed.
         let has_node = |own: &Replica| self.facts.node_of(own.server).is_some();
         let is_safe =
             |own: &&Replica| own.place == Place::Usable || self.has_spare_node && has_node(own);

@@ -1,12 +1,13 @@
-//! Lets a pod on the node's network reach the API server while no Service works.
+//! Lets a host-network pod reach the API server even when Services do not work.
 //!
-//! A pod normally calls the cluster IP of the Service `kubernetes`. Without kube-proxy, that
-//! address only works once Berth runs, so Berth's own pods need another one to start. The node's
-//! kubelet is always connected to an API server, and the kernel's list of TCP sockets shows where.
-//! Reading that list needs no privileges, and its addresses cannot be out of date.
+//! A pod normally connects to the cluster IP of the Service `kubernetes`. In a cluster without
+//! kube-proxy, that IP works only after Berth has started. So Berth's own pods need a fallback
+//! address. The node's kubelet is always connected to an API server, so the kernel's list of TCP
+//! sockets contains such an address. Reading that list needs no privileges, and the list is always
+//! up to date.
 //!
-//! Such an address must present a certificate that is valid for the usual address. No request, and
-//! so no token, is sent before that has been verified.
+//! The server at a fallback address must present a certificate that is valid for the usual address.
+//! The client verifies this before it sends any request, so its token cannot reach another server.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -25,19 +26,20 @@ use tokio::time::{sleep, timeout};
 use tower::{BoxError, Service, ServiceBuilder, ServiceExt, service_fn};
 use tracing::info;
 
-/// The port of most API servers. We leave out 443, which managed clusters use, because a node also
-/// has connections to many unrelated hosts on that port.
+/// The port of most API servers. Managed clusters use 443, but we do not look for that port,
+/// because a node also connects to many unrelated hosts on it.
 const API_SERVER_PORT: u16 = 6443;
 /// How long to wait for a connection to the configured API server address before the fallback
 /// addresses are tried too.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// The timeout for connecting. It is shorter than the timeout of a whole request, so that the
-/// caller gets the error [`Unreachable`], whose message says how to fix the problem.
+/// The timeout for connecting. It is shorter than the timeout of a whole request, so it expires
+/// first. The caller then gets the error [`Unreachable`], whose message says how to fix the
+/// problem.
 const CONNECT_WITHIN: Duration = Duration::from_secs(4);
 /// The state of an established connection in /proc/net/tcp.
 const ESTABLISHED: &str = "01";
 
-/// No address led to an API server.
+/// The error returned when no API server could be reached at any address.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cannot connect to {address} (if the API server is up and the cluster has no kube-proxy, set the Helm values apiServer.host and \

@@ -1,8 +1,8 @@
-//! Reads Calico's objects, in whichever API group this cluster keeps them.
+//! Reads Calico's objects from whichever API group this cluster uses for them.
 //!
-//! Older installs store them in `crd.projectcalico.org/v1`, and may mirror them in
-//! `projectcalico.org/v3` through an API server of Calico's own. Newer installs store them directly
-//! in `projectcalico.org/v3`.
+//! Older installs store the objects in `crd.projectcalico.org/v1`. Some of these installs also run
+//! Calico's own API server, which mirrors the objects in `projectcalico.org/v3`. Newer installs
+//! store the objects directly in `projectcalico.org/v3`.
 
 use kube::api::ListParams;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
@@ -24,15 +24,17 @@ pub struct Found {
     pub objects: Vec<DynamicObject>,
 }
 
-/// Returns true if an administrator wrote the policy, and not Calico itself. The prefix `knp.`
-/// marks Calico's read-only view of a Kubernetes NetworkPolicy, which Berth enforces too.
+/// Returns true if the policy is a Calico policy that an administrator wrote. Calico's own system
+/// policies do not count. Nor do policies with the prefix `knp.`: they are Calico's read-only views
+/// of Kubernetes NetworkPolicies, which Berth enforces too.
 pub fn is_user_policy(policy: &DynamicObject) -> bool {
     let tier = policy.data["spec"]["tier"].as_str().unwrap_or_default();
     !SYSTEM_TIERS.contains(&tier) && !policy.name_any().starts_with("knp.")
 }
 
-/// Lists the objects of the resource `plural` for which `is_wanted` is true. It stops reading once
-/// it has `enough` of them. A cluster without Calico has none.
+/// Lists the Calico objects of one resource, such as `ippools`, and returns those that pass
+/// `is_wanted`. It stops reading further pages once it has found `enough` objects. If Calico is not
+/// installed, the result is empty.
 pub async fn find(
     kubernetes: &kube::Client,
     plural: &str,
@@ -57,9 +59,10 @@ pub async fn find(
     };
     match list(OLD_GROUP, "v1").await {
         Ok(old) if !old.objects.is_empty() => Ok(old),
-        // The old API group is empty, so the objects may have been migrated to the new group. If
-        // they were not, the new group only mirrors the old one, through a server that may be down.
-        // An error from the new group then hides no objects, so it is ignored.
+        // The old API group is empty, so try the new group, in case the objects were migrated.
+        // Ignore an error from the new group. Without a migration, Calico's own API server serves
+        // that group, and might be down. That server only mirrors the empty old group, so no
+        // objects are missed.
         Ok(old) => Ok(list(NEW_GROUP, "v3").await.unwrap_or(old)),
         Err(failure) if failure.has_status(NOT_FOUND) => match list(NEW_GROUP, "v3").await {
             Err(failure) if failure.has_status(NOT_FOUND) => Ok(Found {

@@ -14,7 +14,7 @@ use crate::failure::{Failure, NOT_FOUND, with_timeout};
 
 /// The resource names of the policy kinds that Calico enforces but Berth does not.
 const CALICO_POLICY_KINDS: [&str; 2] = ["networkpolicies", "globalnetworkpolicies"];
-/// The API group, version and resource name of each other policy kind that Berth does not enforce.
+/// The remaining policy kinds that Berth does not enforce, each as API group, version and resource.
 const POLICY_KINDS: [[&str; 3]; 5] = [
     ["cilium.io", "v2", "ciliumnetworkpolicies"],
     ["cilium.io", "v2", "ciliumclusterwidenetworkpolicies"],
@@ -53,8 +53,9 @@ pub async fn describe(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
     fact
 }
 
-/// Checks each kind of policy that Berth does not enforce. The result for a kind is its kubectl
-/// name if the administrator has written such a policy, and otherwise `None`.
+/// Looks for network policies that Berth does not enforce, and returns one result for each kind of
+/// policy. If an administrator has written a policy of that kind, the result is the kind's name for
+/// kubectl. Otherwise the result is `None`.
 pub async fn policy_kinds(kubernetes: &kube::Client) -> Vec<Result<Option<String>, Failure>> {
     let of_calico = CALICO_POLICY_KINDS.map(async |plural| {
         let found = calico::find(kubernetes, plural, calico::is_user_policy, 1).await?;

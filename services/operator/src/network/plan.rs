@@ -46,18 +46,17 @@ const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
 /// automatically, which it does when Berth is installed without subnets. The agents default
 /// to 4789.
 const VXLAN_PORT: &str = "BERTH_AGENT_VXLAN_PORT";
-/// The ConfigMap key for the JSON list of the subnets that the operator chose automatically. The
-/// ConfigMap `berth-decision` stores the original choice. The ConfigMap `berth-node` stores the
-/// list with the Helm value `defaultSubnet` applied, so that the next install can reuse those
-/// subnets.
+/// The ConfigMap key for the automatically chosen subnets, stored as a JSON list. Two ConfigMaps
+/// have this key. `berth-decision` holds the operator's original choice. `berth-node` holds the
+/// same subnets as adjusted by the Helm value `defaultSubnet`, so that the next install can reuse
+/// them.
 const SUBNETS: &str = "subnets.json";
 /// A key in the ConfigMap `berth-node`. It holds the arguments for Helm's `--set` that describe the
 /// automatically chosen subnets, one on each line. The key is absent if the operator chose no
 /// subnet, or if the Helm values no longer ask for a chosen subnet.
 const SUBNET_VALUES: &str = "chosenSubnetValues";
-/// A key in the ConfigMap `berth-node`. It is present while the list
-/// `network.beside.optInNamespaces` is the operator's automatic choice, and does not come from the
-/// Helm values.
+/// A key in the ConfigMap `berth-node`. It is present if the operator chose the list
+/// `network.beside.optInNamespaces` automatically, and absent if the Helm values set that list.
 const OPT_IN_IS_CHOSEN: &str = "optInIsChosen";
 const OUR_PLUGIN: &str = "berth-cni";
 /// The plugin type that stands for `network.mode=secondary`, in which another project provides the
@@ -313,8 +312,9 @@ impl Values {
         self.subnets.is_automatic && self.chosen.is_none()
     }
 
-    /// Returns the ConfigMap entry in `record` that lists an earlier install's subnets. The entry
-    /// must be kept until this install has chosen its subnets. After that, this returns `None`.
+    /// Returns the ConfigMap entry in `record` that lists an earlier install's subnets, so that the
+    /// caller can preserve it. Returns `None` once this install has chosen its own subnets, because
+    /// the entry is then no longer needed.
     pub fn keep_earlier_subnets(&self, record: &Data) -> Option<(String, String)> {
         let subnets = record.get(SUBNETS).filter(|_| self.is_undecided())?;
         Some((SUBNETS.to_owned(), subnets.clone()))
@@ -415,10 +415,9 @@ impl Values {
         let names_opt_in = read_key(source, beside::KEY)
             .and_then(|setting| Beside::parse(&setting))
             .is_ok_and(|setting| !setting.opt_in_namespaces.is_empty());
-        // Decide whether the operator may fill in `optInNamespaces` with its automatic choice. If
-        // the Helm values ask for no automatic subnet, the user may have emptied that list on
-        // purpose. In that case the operator fills it in only if the current list is already its
-        // own choice.
+        // Decide whether the operator is allowed to choose `optInNamespaces` automatically. It is
+        // allowed if the Helm values ask for an automatic subnet, or if the operator also chose the
+        // current list. In any other case, the user might have emptied the list on purpose.
         let may_choose = self.subnets.is_automatic || record.contains_key(OPT_IN_IS_CHOSEN);
         self.is_opt_in_chosen = self.chosen.is_some() && may_choose && !names_opt_in;
         self.beside = match given {
@@ -538,8 +537,8 @@ impl Values {
         add_defaults(&mut main, "capabilities", &Map::from_iter([annotations]));
         let mut ipam = self.ipam.clone();
         // A vSwitch can gain an IP family at any time, so configure default routes for both IPv4
-        // and IPv6. This works only with berth-cni, which skips a route if the pod has no address
-        // in that family. Other plugins do not skip it.
+        // and IPv6. Do this only for berth-cni, which skips a route if the pod has no address in
+        // the route's family. Other plugins do not skip such a route.
         if self.subnets.has_default_routes && choice.plugin_type() == OUR_PLUGIN {
             ipam.insert(
                 "routes".to_owned(),

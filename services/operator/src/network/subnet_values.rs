@@ -8,8 +8,8 @@ use super::plan::{Data, read_key};
 
 const DEFAULT_SUBNET: &str = "defaultSubnet.json";
 
-/// The Helm values that describe subnets. They have their own keys in the chart's ConfigMap,
-/// because an older operator would reject an unknown field in `network.json`.
+/// The Helm values that describe subnets. The chart's ConfigMap stores them under separate keys,
+/// and not in `network.json`, because an older operator would reject an unknown field there.
 #[derive(Debug, Default)]
 pub struct SubnetValues {
     /// The entries of `subnets`.
@@ -18,8 +18,8 @@ pub struct SubnetValues {
     /// True if Berth should choose a subnet automatically. That is the case if the Helm values set
     /// `defaultSubnet`, or list no `subnets`.
     pub is_automatic: bool,
-    /// True if the Helm value `network.routes` is unset, so that pods need a default route for each
-    /// IP family of the subnets.
+    /// True if the Helm value `network.routes` is unset. Pods then need a default route for each IP
+    /// family that the subnets use.
     pub has_default_routes: bool,
 }
 
@@ -47,9 +47,11 @@ impl SubnetValues {
 
     /// Returns true if the Helm values still ask for the subnet that Berth chooses automatically.
     ///
-    /// Returns false if they list `subnets`, and either omit `defaultSubnet` or set
-    /// `defaultSubnet.autoAssign` to false. The user can then delete the chosen subnet, for example
-    /// after moving all pods to another range.
+    /// That is always the case if the Helm value `subnets` is empty. Otherwise, `defaultSubnet`
+    /// must be set, and `defaultSubnet.autoAssign` must not be false.
+    ///
+    /// When this returns false, the user can delete the chosen subnet, for example after moving all
+    /// pods to another range.
     pub fn wants_chosen(&self) -> bool {
         let is_closed = self.default_subnet.0.get("autoAssign") == Some(&Value::Bool(false));
         self.is_automatic && (self.listed.is_empty() || !is_closed)

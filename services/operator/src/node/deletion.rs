@@ -1,10 +1,11 @@
-//! Finds out whether the agent's pod is being stopped because its DaemonSet was deleted. If it is,
-//! and Berth runs beside another pod network, the node is handed back to that network.
+//! Finds out whether the agent's pod is being stopped because its DaemonSet was deleted. If so, and
+//! if Berth runs beside another pod network, the node is handed back to that network.
 //!
-//! Deleting Berth's manifest deletes this pod's ServiceAccount and roles before the DaemonSet, so
-//! the API server refuses new requests by then. But it checks the permissions for a watch only when
-//! the watch begins. So this module keeps watches on the DaemonSet open in advance, and uses their
-//! last event if a new request is refused.
+//! Deleting Berth's manifest removes this pod's ServiceAccount and roles first, and the DaemonSet
+//! later. By the time the pod is stopped, the API server refuses the pod's new requests. An open
+//! watch keeps working, because its permissions are checked only when it begins. So this module
+//! opens watches on the DaemonSet in advance. If a new request is refused, the module uses the last
+//! watch event instead.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -28,14 +29,15 @@ use crate::{chain, cluster};
 
 const AGENTS: &str = "berth-agent";
 const UNAUTHORIZED: u16 = 401;
-/// The lifetimes of the two watches. They differ, so that one watch is open while the other is
-/// being renewed.
+/// The lifetimes of the two watches on the DaemonSet. The lifetimes differ, so that one watch is
+/// open while the other is being renewed.
 const WATCH_SECONDS: [u32; 2] = [289, 233];
 /// The timeout of each request that is made after the stop signal. It is short because the kubelet
 /// kills the pod 10 s after that signal.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How long the DaemonSet must stay deleted. A tool may replace it by deleting it and creating it
-/// again at once. A slower replacement cannot be told from a deletion.
+/// How long to wait before checking a second time that the DaemonSet is deleted. Some tools replace
+/// a DaemonSet by deleting it and at once creating it again. If the replacement takes longer than
+/// this, it is mistaken for a deletion.
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 
 /// Waits for `stopped`, and then checks whether the agents' DaemonSet was deleted. If it was, this
@@ -81,7 +83,7 @@ pub async fn report_when_stopped(
     }
 }
 
-/// Returns whether the DaemonSet is deleted, or `None` if the API server does not show that.
+/// Returns whether the DaemonSet is deleted, or `None` if that cannot be determined.
 async fn ask_if_deleted(
     sets: &Api<PartialObjectMeta<DaemonSet>>,
     is_seen_deleted: &Cell<bool>,
@@ -100,13 +102,15 @@ fn is_terminating(metadata: &ObjectMeta) -> bool {
     metadata.deletion_timestamp.is_some()
 }
 
-/// Keeps a watch on the DaemonSet open, and stores whether its last event was a deletion.
+/// Watches the DaemonSet forever. After each event, sets `is_seen_deleted` to whether the DaemonSet
+/// is deleted or being deleted.
 async fn follow(
     sets: &Api<PartialObjectMeta<DaemonSet>>,
     seconds: u32,
     is_seen_deleted: &Cell<bool>,
 ) -> Infallible {
-    // With bookmarks, Kubernetes 1.34 ends a watch of metadata right after its first event.
+    // Disable bookmarks. If they are enabled, Kubernetes 1.34 ends a metadata-only watch right
+    // after its first event.
     let named = WatchParams::default()
         .disable_bookmarks()
         .fields(&format!("metadata.name={AGENTS}"))

@@ -13,7 +13,8 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The taints that the cluster autoscaler and Karpenter set on a node that they are about to
 /// remove. They use these taints instead of cordoning the node.
 const REMOVAL_TAINTS: [&str; 2] = [AUTOSCALER_TAINT, "karpenter.sh/disrupted"];
-/// The only taint for which kube-proxy tells load balancers to stop using a node.
+/// If a node has this taint, kube-proxy tells load balancers to stop using the node. No other taint
+/// has that effect.
 const AUTOSCALER_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 
 /// The fields that Berth uses from a `v1` Node.

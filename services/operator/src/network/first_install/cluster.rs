@@ -51,12 +51,12 @@ pub struct Cluster {
     pub daemon_sets: Vec<DaemonSet>,
     /// Maps the uid of a DaemonSet to the start times of its running pods, in Unix seconds.
     pub pods_started_s: BTreeMap<String, Vec<i64>>,
-    /// The time of the oldest of the `surveys`, in Unix seconds.
+    /// The time at which the oldest entry in `surveys` was collected, in Unix seconds.
     pub surveyed_s: Option<i64>,
     pub has_cilium_config: bool,
     /// True if a FelixConfiguration object turns Calico's eBPF mode on.
     pub has_felix_ebpf: bool,
-    /// True if a Node is an instance of Alibaba Cloud.
+    /// True if at least one Node runs on an Alibaba Cloud instance.
     pub is_on_alibaba: bool,
     /// The CIDRs of the IPPool objects from which Calico's pods get their addresses.
     pub ip_pools: Vec<IpNet>,
@@ -153,8 +153,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns how long all of the DaemonSet's pods had been running when the nodes were checked
-    /// for a CNI configuration file. Returns 0 if one of the pods is not running yet.
+    /// Returns how many seconds the DaemonSet's pods have had to write a CNI configuration file.
+    /// The time runs from the start of the newest pod until the nodes were checked for such a file.
+    /// Returns 0 if one of the pods is not running yet.
     pub fn seconds_without_file(&self, set: &DaemonSet) -> i64 {
         let starts = set.uid().and_then(|uid| self.pods_started_s.get(&uid));
         let wanted = set
@@ -173,8 +174,10 @@ impl Cluster {
 
     /// Adds the subnets that an earlier install chose (`chosen`), if their VSwitch objects no
     /// longer exist. Deleting Berth's manifest deletes those objects, but the ledger and the
-    /// running pods still use the subnets. The pods may also use `listed_cidrs`, the ranges in the
-    /// Helm value `subnets`.
+    /// running pods still use the subnets.
+    ///
+    /// Those pods might also have addresses in `listed_cidrs`, the ranges in the Helm value
+    /// `subnets`. So these ranges are counted as Berth's too.
     pub fn add_earlier_subnets(&mut self, chosen: Vec<Subnet>, listed_cidrs: &[String]) {
         if !self.own_subnets.is_empty() || chosen.is_empty() {
             return;
@@ -321,8 +324,8 @@ impl Cluster {
     }
 }
 
-/// Returns the time since which all of the pod's containers have run, in Unix seconds. Returns
-/// `None` if one of them does not run.
+/// Returns the start time of the pod's most recently started container, in Unix seconds. Returns
+/// `None` if one of the containers is not running.
 fn running_since_s(pod: &Pod) -> Option<i64> {
     let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
     let starts = containers.iter().map(|container| {
@@ -332,8 +335,8 @@ fn running_since_s(pod: &Pod) -> Option<i64> {
     starts.collect::<Option<Vec<i64>>>()?.into_iter().max()
 }
 
-/// Returns true for the `providerID` of an instance of Alibaba Cloud, which is `REGION.INSTANCE_ID`
-/// with or without the prefix `alicloud://`.
+/// Returns true if a Node's `providerID` identifies an Alibaba Cloud instance. Such an ID has the
+/// form `REGION.INSTANCE_ID`, optionally with the prefix `alicloud://`.
 fn is_alibaba_id(provider_id: &str) -> bool {
     let id = provider_id.trim_start_matches("alicloud://");
     !id.contains('/') && id.contains(".i-")

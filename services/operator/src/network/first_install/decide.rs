@@ -13,7 +13,7 @@ use super::{DefaultSubnet, Subnet, neighbours};
 /// The main CNI plugins of the other pod networks that Berth is known to work beside.
 const KNOWN_PLUGINS: [&str; 4] = ["bridge", "calico", "flannel", "ptp"];
 
-/// The settings that the Helm values or an earlier install have already made.
+/// The settings that are already fixed, either by the Helm values or by an earlier install.
 #[derive(Debug, Default)]
 pub struct Given {
     /// The Helm value `network.beside.cidrs`.
@@ -48,8 +48,8 @@ pub struct Network {
 pub enum UndecidedReason {
     /// Some nodes have not yet reported which network they have.
     Waiting(String),
-    /// Berth or other networking software in the cluster must be configured differently. The string
-    /// says what to do.
+    /// The configuration of Berth, or of other networking software in the cluster, must be changed.
+    /// The string says what to do.
     Neighbour(String),
     /// Berth has no usable range. The string says which Helm value to set.
     Range(String),
@@ -137,7 +137,8 @@ fn check_neighbours(cluster: &Cluster) -> Result<(), UndecidedReason> {
             .iter()
             .any(|set| neighbours::container(set, name).is_some())
     };
-    // Check for Terway first, because its DataPath V2 contains Cilium.
+    // Check for Terway (Alibaba Cloud's CNI plugin) first. Its DataPath V2 mode includes Cilium, so
+    // Terway could otherwise be mistaken for Cilium.
     if has_plugin("terway") || has_container("terway") {
         return Err(UndecidedReason::Neighbour(
             "the cluster has Terway, which Berth can replace but cannot run beside. Follow deploy/docs/terway.md, which keeps the \
@@ -166,7 +167,8 @@ fn check_neighbours(cluster: &Cluster) -> Result<(), UndecidedReason> {
     harm.map_or(Ok(()), |reason| Err(UndecidedReason::Neighbour(reason)))
 }
 
-/// Returns an error if the nodes have a pod network beside which Berth is not known to work.
+/// Returns an error if a node uses another pod network, and Berth is not known to be compatible
+/// with that network's CNI plugin.
 fn check_plugins(surveys: &[&Survey]) -> Result<(), UndecidedReason> {
     match surveys
         .iter()

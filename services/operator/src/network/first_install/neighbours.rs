@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::{Container, PodSpec};
 use kube::ResourceExt;
 use serde_json::json;
 
-/// Substrings that identify the DaemonSets of known pod networks by name. Berth waits for such a
-/// DaemonSet to write its CNI configuration, however long that takes.
+/// A DaemonSet whose name contains one of these strings belongs to a known pod network. Berth waits
+/// for such a DaemonSet to write its CNI configuration, however long that takes.
 const NETWORKS: [&str; 11] = [
     "antrea",
     "aws-node",
@@ -21,8 +21,8 @@ const NETWORKS: [&str; 11] = [
     "terway",
     "weave-net",
 ];
-/// Substrings that identify the DaemonSets of known add-ons by name. These add-ons write to the CNI
-/// configuration folder, but do not provide a pod network themselves.
+/// A DaemonSet whose name contains one of these strings belongs to a known add-on. These add-ons
+/// write to the CNI configuration folder, but do not provide a pod network themselves.
 const ADD_ONS: [&str; 9] = [
     "consul",
     "istio",
@@ -34,8 +34,8 @@ const ADD_ONS: [&str; 9] = [
     "whereabouts",
     "ztunnel",
 ];
-/// How long an unknown DaemonSet may run without writing a CNI configuration before it counts as an
-/// add-on.
+/// If an unknown DaemonSet runs for this long without writing a CNI configuration, Berth assumes
+/// that it is an add-on and not a pod network.
 const NETWORK_STARTS_WITHIN_S: i64 = 120;
 
 fn pod(set: &DaemonSet) -> Option<&PodSpec> {
@@ -49,9 +49,11 @@ pub fn container<'a>(set: &'a DaemonSet, name: &str) -> Option<&'a Container> {
         .find(|container| container.name == name)
 }
 
-/// Returns true if the DaemonSet may be about to install a pod network, in a cluster whose nodes
-/// have none. `seconds_without_file` is how long all its pods had been running when the nodes last
-/// found no CNI configuration file.
+/// Returns true if the DaemonSet might be about to install a pod network. This is called when the
+/// nodes have no pod network yet.
+///
+/// `seconds_without_file` is how long the DaemonSet's pods have run without writing a CNI
+/// configuration file, as of the last check of the nodes.
 pub fn may_start_network(set: &DaemonSet, seconds_without_file: i64) -> bool {
     let name = set.name_any();
     let is_among = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
@@ -67,8 +69,8 @@ pub fn may_start_network(set: &DaemonSet, seconds_without_file: i64) -> bool {
     {
         return true;
     }
-    // Until there is a network, a pod starts only in the host's network, and is scheduled only if
-    // it tolerates a node that is not ready.
+    // Without a pod network, the nodes are not ready. So the DaemonSet's pods can start only if
+    // they use the host network and tolerate a node that is not ready.
     let has_no_node = set.status.as_ref().is_some_and(|status| {
         status.observed_generation == set.metadata.generation
             && status.desired_number_scheduled == 0
@@ -97,7 +99,8 @@ fn variable<'a>(container: &'a Container, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Returns true if the DaemonSet runs Calico with the variable that turns its eBPF mode on.
+/// Returns true if the DaemonSet runs Calico, and enables eBPF mode through the environment
+/// variable `FELIX_BPFENABLED`.
 pub fn is_calico_ebpf(set: &DaemonSet) -> bool {
     calico_node(set).is_some_and(|calico| {
         let value = variable(calico, "FELIX_BPFENABLED").to_ascii_lowercase();

@@ -10,9 +10,9 @@ use super::cluster::{Cluster, networks};
 use super::decide::{Given, UndecidedReason};
 use super::subnet::{NAME, Subnet, ZONE};
 
-/// The default pod ranges of k3s and RKE2 (the first), and of Talos, k0s and kind (the second). A
-/// cluster that uses its default range may not declare it anywhere, so that only each Node's
-/// `podCIDR` is visible.
+/// The default pod ranges of common distributions. k3s and RKE2 use the first; Talos, k0s and kind
+/// use the second. A cluster that uses its default range might not declare the range anywhere. Then
+/// only each Node's `podCIDR` is visible.
 const USUAL_RANGES: [&str; 2] = ["10.42.0.0/16", "10.244.0.0/16"];
 /// The shortest prefixes that the servers accept for a subnet.
 const SHORTEST_IPV4_PREFIX: u8 = 8;
@@ -84,10 +84,10 @@ fn whole_range(cluster: &Cluster, surveys: &[&Survey], block: IpNet) -> IpNet {
         .unwrap_or(block)
 }
 
-/// Returns the cluster-wide pod ranges with which the cluster was set up, the narrowest first.
+/// Returns the cluster-wide pod ranges that the cluster's configuration declares, narrowest first.
 ///
-/// If the Nodes have `podCIDRs` in a range's IP family, the range must overlap one of them.
-/// Otherwise the range is a stale or unused setting, and is left out.
+/// A range that overlaps no Node's `podCIDRs` is a stale or unused setting, and is left out. This
+/// check is skipped for an IP family in which the Nodes have no `podCIDRs`.
 fn declared_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Vec<IpNet> {
     let mut ranges = networks(surveys.iter().flat_map(|survey| &survey.declared_ranges));
     ranges.extend(&cluster.cluster_cidrs);
@@ -117,11 +117,14 @@ fn range_for_pods(cluster: &Cluster, surveys: &[&Survey], wants_ipv6: bool) -> O
     IpNet::new(range.addr(), range.prefix_len().max(shortest)).ok()
 }
 
-/// Chooses a subnet with a range in each IP family that the cluster's Services use. `other_cidrs`
-/// are the ranges of the other pod network, and are empty if Berth is the only network.
+/// Chooses a subnet for Berth. The subnet gets one range for each IP family that the cluster's
+/// Services use. `other_cidrs` lists the ranges of the other pod network, and is empty if Berth is
+/// the only network.
 ///
-/// The Helm value `defaultSubnet` comes first. Next, if Berth is the only network, comes the
-/// cluster's own pod range. The last choice is a range that nothing is seen to use.
+/// In order of preference, each range is:
+/// 1. the range in the Helm value `defaultSubnet`,
+/// 2. the cluster's own pod range, if Berth is the only network, or
+/// 3. a private range that appears to be unused.
 pub fn choose_subnet(
     cluster: &Cluster,
     surveys: &[&Survey],
@@ -177,9 +180,8 @@ pub fn choose_subnet(
     Ok(subnet)
 }
 
-/// Returns an error if `range` cannot work. It comes from the Helm value `defaultSubnet.<key>`. The
-/// operator stores the range once it has chosen the subnet, so a mistake must be caught before
-/// that.
+/// Validates `range`, which comes from the Helm value `defaultSubnet.<key>`. A mistake must be
+/// caught now, because the operator stores the range as soon as it has chosen the subnet.
 fn check_given(
     key: &str,
     range: &str,
@@ -197,8 +199,9 @@ fn check_given(
         Ok(network) => return refuse(format!("has host bits, unlike {}", network.trunc())),
         Err(error) => return refuse(format!("is not valid: {error}")),
     };
-    // A subnet may overlap the nodes' LAN if its `exclude` list covers the nodes' addresses. The
-    // servers verify that list, so skip the check of those addresses here if there is one.
+    // A subnet is allowed to overlap the nodes' LAN if its `exclude` list covers the nodes'
+    // addresses. If the subnet has such a list, do not check those addresses here. The servers
+    // verify the list.
     let has_exclusions = given.default_subnet.0.contains_key("exclude");
     let hosts = if has_exclusions {
         &[][..]

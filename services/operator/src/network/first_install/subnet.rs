@@ -20,7 +20,8 @@ pub struct Subnet {
     pub ipv6_cidr: Option<String>,
 }
 
-/// The Helm value `defaultSubnet`. It may have any key of an entry of `subnets`.
+/// The Helm value `defaultSubnet`. It accepts the same keys as an entry in the Helm value
+/// `subnets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct DefaultSubnet(pub Map<String, Value>);
 
@@ -29,9 +30,11 @@ impl DefaultSubnet {
         self.0.get(key)?.as_str().map(str::to_owned)
     }
 
-    /// Returns the index of the subnet in `chosen` to which `defaultSubnet` applies. Returns `None`
-    /// if `chosen` is empty, or has no subnet with the name that `defaultSubnet` gives. Berth
-    /// chooses only one subnet, but an install can inherit several from an earlier install.
+    /// Returns the index of the subnet in `chosen` that the Helm value `defaultSubnet` applies to.
+    /// Returns `None` if `chosen` is empty, or if `defaultSubnet.name` matches no subnet in it.
+    ///
+    /// Berth chooses only one subnet, but `chosen` can hold several that were inherited from an
+    /// earlier install.
     pub fn position(&self, chosen: &[Subnet]) -> Option<usize> {
         let named = |name: &str| chosen.iter().position(|subnet| subnet.name == name);
         match self.text("name") {
@@ -40,8 +43,8 @@ impl DefaultSubnet {
         }
     }
 
-    /// Returns `chosen`, after overriding one subnet's zone and ranges with those that
-    /// `defaultSubnet` sets.
+    /// Applies the Helm value `defaultSubnet` to the matching subnet in `chosen`, and returns the
+    /// updated list. `defaultSubnet` can override that subnet's zone and ranges.
     pub fn adjust(&self, mut chosen: Vec<Subnet>) -> Vec<Subnet> {
         if let Some(index) = self.position(&chosen) {
             let subnet = &mut chosen[index];
