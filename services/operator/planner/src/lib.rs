@@ -2,7 +2,8 @@
 //! of the servers, nodes and volumes. It returns the next step. If the servers are waiting for
 //! something, it also returns an explanation.
 //!
-//! This crate does no I/O, and does not use the Kubernetes API, gRPC or clocks. Read `OVERVIEW.md`.
+//! This crate does no I/O, and knows nothing of the Kubernetes API, gRPC or clocks. Read
+//! `OVERVIEW.md`.
 
 mod ages;
 mod data;
