@@ -42,9 +42,9 @@ const SURVEY: &str = "berth.io/disk-survey";
 /// An annotation that the operator sets on the ConfigMap berth-hosts when it asks the nodes for
 /// their server data folders. A node that is listed here must respond even if it has no folders.
 const NAMED: &str = "berth.io/disk-survey-nodes";
-/// The annotation that holds a node's whole [`Report`]. The node sets it on the Kubernetes event
-/// that answers the operator's query. Release 0.8.0 does not know this annotation, and uses only
-/// the list of folders in `SURVEY`.
+/// The annotation that holds a node's whole report about its disk. The node sets it on the
+/// Kubernetes event that answers the operator's query. Release 0.8.0 does not know this annotation,
+/// and uses only the list of folders in `berth.io/disk-survey`.
 const REPORT: &str = "berth.io/disk-report";
 /// A prefix for the query id, which asks each node to also check whether its agent can reach a raft
 /// leader. The operator adds the prefix only if it has not reached a leader at any time since its
