@@ -8,8 +8,8 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::{
-    ADDRESSES, DELETE, DESTINATION_PORT, GET, ORIGINAL, PORTS, PROTOCOL, REPLY, STATUS, TCP, ZONE,
-    ends,
+    ADDRESSES, ANSWERED, DELETE, DESTINATION_PORT, GET, ORIGINAL, PORTS, PROTOCOL, REPLY, STATUS,
+    TCP, ZONE, ends,
 };
 use crate::kernel::netlink::{
     Attributes, Socket, find, find_number, netfilter_body, netfilter_message,
@@ -60,6 +60,9 @@ pub struct Entry {
 /// The stage that a TCP connection has reached, according to conntrack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
+    /// The handshake is incomplete. This includes an entry that was closed without any reply, which
+    /// a rule leaves when it rejects a repeated SYN. That entry says nothing about a later
+    /// connection with the same addresses and ports.
     #[default]
     Opening,
     Established,
@@ -139,10 +142,11 @@ impl Conntrack {
         let found = self.0.exchange(&message(GET, 0, request, &key), |message| {
             let (_, entry) = netfilter_body(message)?;
             Tuple::decode(entry, ORIGINAL).filter(|original| *original == request)?;
+            let is_answered = find_number(entry, &[STATUS]).unwrap_or(0) & ANSWERED != 0;
             Some(Entry {
                 phase: match find(entry, &[PROTOCOL_INFO, TCP_INFO, TCP_STATE]) {
                     Some([ESTABLISHED]) => Phase::Established,
-                    Some([state]) if CLOSING.contains(state) => Phase::Closing,
+                    Some([state]) if is_answered && CLOSING.contains(state) => Phase::Closing,
                     _ => Phase::Opening,
                 },
                 is_translated: Tuple::decode(entry, REPLY)? != request.reversed(),

@@ -31,6 +31,10 @@ pub fn translate(node: &Node, service: SocketAddr, backend: SocketAddr) {
 }
 
 pub fn dial(pod: &Running, from: SocketAddr, to: SocketAddr) -> TcpStream {
+    try_dial(pod, from, to).unwrap_or_else(|error| panic!("{from} -> {to}: {error}"))
+}
+
+pub fn try_dial(pod: &Running, from: SocketAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
     let family = if to.is_ipv6() {
         AddressFamily::INET6
     } else {
@@ -41,9 +45,8 @@ pub fn dial(pod: &Running, from: SocketAddr, to: SocketAddr) -> TcpStream {
     set_socket_reuseaddr(&socket, true).expect("an option");
     set_socket_timeout(&socket, Timeout::Send, Some(PATIENCE)).expect("a timeout");
     bind(&socket, &from).expect("a shared port");
-    retry_if_interrupted(|| rustix::net::connect(&socket, &to))
-        .unwrap_or_else(|error| panic!("{from} -> {to}: {error}"));
-    socket.into()
+    retry_if_interrupted(|| rustix::net::connect(&socket, &to))?;
+    Ok(socket.into())
 }
 
 /// Calls both addresses of the backend from one port. As without V2, the second call arrives from another port.

@@ -16,7 +16,7 @@ use super::conntrack::dial;
 use super::life::exchange;
 use super::{bound, is_answered, talks_and_pings, three_pods, with_v2};
 
-fn set_rule(node: &Node, rule: &str) {
+pub fn set_rule(node: &Node, rule: &str) {
     node.nft(&format!(
         "add table inet berth-test; delete table inet berth-test; \
          table inet berth-test {{ chain forward {{ type filter hook forward priority -5; ct state invalid drop; {rule}; }}; }}"
@@ -142,7 +142,7 @@ fn an_old_entry_ends_with_the_connection_that_reuses_it() {
     assert!(is_fast(node, &client));
 }
 
-fn reset(end: &TcpStream, peer: &TcpStream) {
+pub fn reset(end: &TcpStream, peer: &TcpStream) {
     connect_unspec(end).expect("reset");
     until("the reset arrives", || peer.peer_addr().is_err());
 }

@@ -6,15 +6,17 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::node::Node;
-use berth_cni_tests::paths::overlay::{Underlay, script};
+use berth_cni_tests::paths::overlay::{Underlay, script, sysctl};
 use berth_cni_tests::paths::packets::{PORT, connect, listen, talk, wait_for_fin};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::shell::run;
 use rustix::net::{AddressFamily, SendFlags, SocketType, connect_unspec, ipproto, sendto, socket};
+use rustix::process::Signal;
 use serde_json::json;
 
-use super::conntrack::{dial, translate};
+use super::conntrack::{dial, translate, try_dial};
+use super::first_packet::{reset, set_rule};
 use super::life::exchange;
 use super::{bound, talks_and_pings, three_pods, with_v2};
 
@@ -76,6 +78,44 @@ fn a_lasting_connection_has_a_true_entry() {
             .read_exact(&mut [0])
             .expect("the other half lives");
     });
+}
+
+/// Promise: a fast connection stays fast although a rule has just rejected a call with the same
+/// addresses and ports. Newer kernels then keep a closed conntrack entry, which would make the
+/// connection's packets invalid.
+#[test]
+fn the_entry_of_a_rejected_call_is_replaced() {
+    let world = with_v2(World::routed(1));
+    let node = &world.nodes[0];
+    let [pod, near] = ["pod", "near"].map(|name| node.run(name));
+    node.wait_for_fast_path();
+    sysctl(
+        &node.namespace,
+        "netfilter/nf_conntrack_tcp_timeout_close=3600",
+    );
+    let client = SocketAddr::new(pod.addresses[0], 10_000);
+    let server = SocketAddr::new(near.addresses[0], PORT);
+    let listener = near.inside(listen);
+    let open = || {
+        set_rule(node, "counter");
+        (
+            dial(&pod, client, server),
+            listener.accept().expect("a call").0,
+        )
+    };
+
+    // The agent does not see this connection, so conntrack keeps the unanswered entry of its SYN.
+    node.agent.signal(Signal::STOP);
+    let earlier = open();
+    reset(&earlier.0, &earlier.1);
+    set_rule(node, "ct state new reject with tcp reset");
+    try_dial(&pod, client, server).expect_err("the rule rejects the call");
+    let stream = open();
+    node.agent.signal(Signal::CONT);
+    until("the agent has replaced the entry", || {
+        is_established(node, client)
+    });
+    assert!(node.carries_fast(&stream));
 }
 
 /// Promise: the agent restores deleted entries, and without the agent a close still arrives, although the node drops its first FIN
