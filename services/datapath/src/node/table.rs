@@ -191,12 +191,13 @@ impl Node {
         scope
     }
 
-    /// Returns the networks that the nftables table for Services needs to know: the cluster's
-    /// Service CIDRs, and the pod ranges of another CNI plugin.
+    /// Returns what the nftables table for Services needs to know: the cluster's Service CIDRs, the
+    /// pod ranges of another CNI plugin, and the overlay's UDP port.
     pub fn service_scope(&self) -> NatScope {
         NatScope {
             node_cidrs: self.cluster.services.iter().map(IpNet::trunc).collect(),
             other_pods: self.settings.beside_cidrs.clone(),
+            tunnel_port: self.settings.overlay.as_ref().map(|overlay| overlay.port),
         }
     }
 

@@ -117,8 +117,9 @@ impl Step {
             ],
             Self::NoTrack => vec![("notrack", Attributes::new())],
             Self::Masquerade => vec![("masq", Attributes::new())],
-            Self::MasqueradePorts(first, last) => masquerade_ports(*first, *last),
+            Self::MasqueradePorts(first, last) => masquerade_ports(*first, *last, 0),
             Self::MasqueradeRandomly => vec![("masq", Attributes::new().number(1, RANDOM_PORTS))],
+            &Self::MasqueradeRandomlyIn(first, last) => masquerade_ports(first, last, RANDOM_PORTS),
             Self::Dnat(to) => dnat(*to),
             Self::DnatByMap {
                 fields,
@@ -248,8 +249,8 @@ fn snat(address: IpAddr, first: u16, last: u16) -> Vec<Expression> {
     ]
 }
 
-fn masquerade_ports(first: u16, last: u16) -> Vec<Expression> {
-    let masq = Attributes::new().number(1, PORTS_SPECIFIED);
+fn masquerade_ports(first: u16, last: u16, flags: u32) -> Vec<Expression> {
+    let masq = Attributes::new().number(1, PORTS_SPECIFIED | flags);
     vec![
         immediate(REGISTER, data(&first.to_be_bytes())),
         immediate(SECOND_REGISTER, data(&last.to_be_bytes())),

@@ -61,6 +61,8 @@ pub enum Step {
     /// the same time from the same port could both keep that port. Their connections would then
     /// collide, and one would lose its first packet.
     MasqueradeRandomly,
+    /// Like `MasqueradeRandomly`, but the source port is in this inclusive range.
+    MasqueradeRandomlyIn(u16, u16),
     Dnat(SocketAddr),
     /// Looks up a key made of these fields in the named map, and translates the destination to the
     /// address and port found there. If the key is missing, the next rule runs.

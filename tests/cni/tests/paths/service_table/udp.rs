@@ -1,12 +1,14 @@
-//! A UDP socket that keeps sending keeps its conntrack entry, and with it its first translation.
+//! Tests how UDP flows are translated. A UDP socket that keeps sending keeps its conntrack entry,
+//! and with it its first translation.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use berth_cni_tests::admin::{patience, until};
 use berth_cni_tests::paths::World;
-use berth_cni_tests::paths::kubernetes::Kubernetes;
+use berth_cni_tests::paths::kubernetes::{Kubernetes, endpoint};
 use berth_cni_tests::paths::overlay::sysctl;
+use berth_cni_tests::paths::packets::{PORT, receive};
 use berth_cni_tests::paths::services::*;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
@@ -69,6 +71,42 @@ pub fn streams_follow_their_service() {
     world.nodes[0].restart_agent();
     until_all_reach(&streams, "old");
     assert_all_reach(&waiting, "old");
+}
+
+/// Promise: a masqueraded UDP flow never gets the tunnel's port as its source port, because the
+/// overlay would drop the pod's answer. A flow from a privileged port still gets a privileged port.
+#[test]
+fn masquerading_avoids_the_port_of_the_tunnel() {
+    const TUNNEL_PORT: u16 = 4789;
+    let world = overlay(1, &[]);
+    let kubernetes = Kubernetes::start(&world, Vec::new());
+    let node = &world.nodes[0];
+    let pod = node.run("backend");
+    let server = pod.inside(|| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, PORT)));
+    let server = server.expect("a free port");
+    server.set_read_timeout(Some(patience())).expect("a socket");
+    let service = Exposed(1);
+    let own = pod.addresses.iter().map(|ip| endpoint(0, *ip));
+    let slice = endpoints(&service.name(), [own.collect()]);
+    let facts = [Report::Service(service.fact()), slice];
+    apply(&world, &kubernetes, facts);
+
+    // Each family has its own client ports, because a process that another test is starting may
+    // still hold the earlier sockets.
+    for (at, offset) in service.node_ports(node).into_iter().zip([0, 200]) {
+        let masqueraded_port = |client_port: u16| {
+            let client = world
+                .outside
+                .inside(|| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, client_port + offset)));
+            let sent = client.expect("a free port").send_to(&[1], at);
+            sent.expect("sent");
+            receive(&server, &mut [0]).expect("received").1.port()
+        };
+        // Without a range, one flow in 17 would get a port from 1024 up to the tunnel's port.
+        let lowest = (10_000..10_200).map(masqueraded_port).min();
+        assert!(lowest > Some(TUNNEL_PORT), "{at}: {lowest:?}");
+        assert!(masqueraded_port(700) < 1024, "{at}");
+    }
 }
 
 /// Sends a first datagram from each kind of caller to each address.

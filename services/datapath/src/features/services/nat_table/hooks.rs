@@ -4,6 +4,8 @@
 //! The chains use the same NAT priorities and masquerading mark as kube-proxy, because Berth's
 //! other nftables tables rely on those values.
 
+use std::ops::RangeInclusive;
+
 use ipnet::IpNet;
 
 use super::action::{MASQUERADE_UNLESS_POD, REFUSE};
@@ -15,6 +17,8 @@ use crate::pods::service_source::KUBE_PROXY_MARK;
 
 const DNAT_PRIORITY: i32 = -100;
 const SNAT_PRIORITY: i32 = 100;
+/// The lowest port that a program can bind without privileges.
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 /// The conntrack status bit that is set for all packets of a connection except the first.
 const CONFIRMED: u32 = 0x08;
 /// The chain for connections from this node and its pods.
@@ -25,7 +29,7 @@ const TRANSLATED: &str = "translated";
 /// have run.
 const UNKNOWN_SERVICE: &str = "unknown_service";
 
-/// The networks that the Service table treats specially.
+/// The networks and the port that the Service table treats specially.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NatScope {
     /// The networks that pods reach through the node. They include the Service CIDRs.
@@ -33,6 +37,8 @@ pub struct NatScope {
     /// The pod CIDRs of another CNI plugin. We cannot tell which interfaces belong to that plugin's
     /// pods, so we recognise their packets by source address.
     pub(crate) other_pods: Vec<IpNet>,
+    /// The UDP port of the overlay's tunnel, or `None` if the node has no overlay.
+    pub(crate) tunnel_port: Option<u16>,
 }
 
 pub fn chains(scope: &NatScope, service_cidrs: &[IpNet]) -> Vec<Chain> {
@@ -46,12 +52,6 @@ pub fn chains(scope: &NatScope, service_cidrs: &[IpNet]) -> Vec<Chain> {
     let own = [guards(), vec![[from_inside()].into()]];
     let mut masquerade_unless_pod = if_from_pod(scope, &Step::Return);
     masquerade_unless_pod.push([Step::AddMark(KUBE_PROXY_MARK)].into());
-    // Remove the mark, or a tunnel's outer packet would inherit it and be masqueraded too.
-    let masquerade = Rule::from([
-        Field::Mark.has_any(KUBE_PROXY_MARK),
-        Step::RemoveMark(KUBE_PROXY_MARK),
-        Step::MasqueradeRandomly,
-    ]);
     vec![
         Chain::nat(
             "arriving",
@@ -60,7 +60,12 @@ pub fn chains(scope: &NatScope, service_cidrs: &[IpNet]) -> Vec<Chain> {
             arriving.concat(),
         ),
         Chain::nat("own", Hook::Output, DNAT_PRIORITY, own.concat()),
-        Chain::nat("source", Hook::Postrouting, SNAT_PRIORITY, vec![masquerade]),
+        Chain::nat(
+            "source",
+            Hook::Postrouting,
+            SNAT_PRIORITY,
+            masquerades(scope),
+        ),
         Chain::filter(
             "arriving_after_nat",
             Hook::Prerouting,
@@ -79,6 +84,42 @@ pub fn chains(scope: &NatScope, service_cidrs: &[IpNet]) -> Vec<Chain> {
         Chain::regular(UNKNOWN_SERVICE, unknown_service()),
         Chain::regular(REFUSE, refuse()),
     ]
+}
+
+/// Builds the rules that masquerade marked connections with a random source port.
+///
+/// A UDP flow must not get the tunnel's port. The overlay drops a pod's datagrams to that port of a
+/// node, so the backend's answers would be lost. Flows from privileged ports need no such rule,
+/// because the kernel gives them another privileged port.
+fn masquerades(scope: &NatScope) -> Vec<Rule> {
+    let is_marked = Field::Mark.has_any(KUBE_PROXY_MARK);
+    // Remove the mark, or a tunnel's outer packet would inherit it and be masqueraded too.
+    let unmark = Step::RemoveMark(KUBE_PROXY_MARK);
+    let datagrams = scope.tunnel_port.map(|tunnel_port| {
+        let ports = unprivileged_ports_without(tunnel_port);
+        Rule::from([
+            is_marked.clone(),
+            Field::Protocol.is(&[Transport::Udp as u8]),
+            Step::Between(
+                Field::SourcePort,
+                FIRST_UNPRIVILEGED_PORT.to_be_bytes().into(),
+                u16::MAX.to_be_bytes().into(),
+            ),
+            unmark.clone(),
+            Step::MasqueradeRandomlyIn(*ports.start(), *ports.end()),
+        ])
+    });
+    let others = Rule::from([is_marked, unmark, Step::MasqueradeRandomly]);
+    datagrams.into_iter().chain([others]).collect()
+}
+
+/// Returns the unprivileged ports above `port` or those below it, whichever are more.
+fn unprivileged_ports_without(port: u16) -> RangeInclusive<u16> {
+    if port < FIRST_UNPRIVILEGED_PORT.midpoint(u16::MAX) {
+        FIRST_UNPRIVILEGED_PORT.max(port + 1)..=u16::MAX
+    } else {
+        FIRST_UNPRIVILEGED_PORT..=port - 1
+    }
 }
 
 /// Builds the rules that apply `verdict` to the packets of this node's pods.
