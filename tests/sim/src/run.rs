@@ -6,7 +6,8 @@ use crate::plan::{Comeback, Disaster, Plan};
 use crate::rebuild;
 use crate::world::Violation;
 use crate::world::World;
-use berth_domain::row::REPORTS_WITHIN_MS;
+use berth_domain::Ledger;
+use berth_domain::row::{Cause, REPORTS_WITHIN_MS};
 use berth_store::directory::{Directory, Options};
 use berth_store::history::HistoryReader;
 use std::collections::BTreeSet;
@@ -176,12 +177,19 @@ fn phases(world: &mut World, plan: &Plan, moments: u64) -> Result<(), Violation>
 pub(crate) fn settle(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     world.end_trouble()?;
     let patience = patience(plan);
-    let settled = world.run_until(patience, |world| {
+    let is_settled = |world: &World| {
         world.cluster.fleet.is_settled()
             && world.cluster.leaks().is_empty()
             && is_even(world)
             && world.cluster.behind_the_cloud().is_none()
-    });
+    };
+    let mut settled = world.run_until(patience, is_settled);
+    if let Err(violation) = &settled
+        && violation.rule == "R11"
+        && let Some(wait_ms) = forced_wait_ms(world.cluster.oracle.ledger())
+    {
+        settled = world.run_until(wait_ms / plan.moment_ms + patience, is_settled);
+    }
     settled.map_err(|violation| {
         if violation.rule != "R11" {
             return violation;
@@ -199,6 +207,18 @@ pub(crate) fn settle(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         let why = format!("pods: {pods}; leaks: {leaks:?}; replicas: {replicas}; {cloud}");
         Violation::new("R11", format!("{patience} moments after healing: {why}"))
     })
+}
+
+/// Returns how long a cloud job must still keep its addresses reserved, if any job must.
+///
+/// A job normally learns the outcome of an unanswered call by repeating it. If the cloud refuses
+/// the repetition because an address is taken, the job can only wait until the first call expires.
+fn forced_wait_ms(ledger: &Ledger) -> Option<u64> {
+    let refused = ledger
+        .jobs()
+        .filter(|job| job.trouble == Some(Cause::AddressTaken));
+    let until_ms = refused.filter_map(|job| job.doubt_until_ms).max()?;
+    until_ms.checked_sub(ledger.ledger_time_ms())
 }
 
 /// A13, R5: all members that take part have applied the same, and as much.
