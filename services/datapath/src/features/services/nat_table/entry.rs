@@ -86,10 +86,16 @@ impl Entry {
         self.slots().any(|(_, listed)| listed == backend)
     }
 
-    /// Returns true if `next` lacks one of this entry's backends.
-    pub fn loses_backend_in(&self, next: &Self) -> bool {
-        let kept = BTreeSet::from_iter(next.slots().map(|(_, backend)| backend));
-        self.slots().any(|(_, backend)| !kept.contains(&backend))
+    /// Returns the backends that `next` no longer offers to callers inside the cluster, or to those
+    /// outside. The two lists are compared separately, because a node's last, terminating backend
+    /// stays in the list for outside callers while other callers must move to a ready one.
+    pub fn backends_lost_in(&self, next: &Self) -> Vec<SocketAddr> {
+        let lost = |old: &Packed, new: &Packed| {
+            let kept = BTreeSet::from_iter(new.backends());
+            Vec::from_iter(old.backends().filter(|backend| !kept.contains(backend)))
+        };
+        let inside = lost(&self.backends, &next.backends);
+        [inside, lost(&self.local_backends, &next.local_backends)].concat()
     }
 
     /// Returns the frontend's elements in `map`.

@@ -21,6 +21,8 @@ pub struct Stale {
     pub affinities: BTreeSet<Frontend>,
     /// The frontends that must lose all their affinities.
     reset: BTreeSet<Frontend>,
+    /// The backends that a frontend no longer offers to some or all of its callers.
+    lost: BTreeSet<(Frontend, SocketAddr)>,
 }
 
 impl Stale {
@@ -36,8 +38,14 @@ impl Stale {
             new.is_in(Map::Sticky) && new.is_in(Map::Outside) == old.is_in(Map::Outside)
         };
         match new.filter(is_alike) {
-            Some(new) if !old.loses_backend_in(new) => return,
-            Some(_) => {}
+            Some(new) => {
+                let backends = old.backends_lost_in(new);
+                if backends.is_empty() {
+                    return;
+                }
+                let lost = backends.into_iter().map(|backend| (frontend, backend));
+                self.lost.extend(lost);
+            }
             None => drop(self.reset.insert(frontend)),
         }
         self.affinities.insert(frontend);
@@ -46,6 +54,7 @@ impl Stale {
     pub fn clear_affinities(&mut self) {
         self.affinities.clear();
         self.reset.clear();
+        self.lost.clear();
     }
 
     /// Returns true if the UDP flow's conntrack entry must be deleted. There are two such cases:
@@ -88,7 +97,9 @@ impl Stale {
                 .get(frontend)
                 .is_some_and(|entry| entry.has_backend(backend))
         };
-        self.reset.contains(&frontend) || self.affinities.contains(&frontend) && !is_kept()
+        self.reset.contains(&frontend)
+            || self.lost.contains(&(frontend, backend))
+            || self.affinities.contains(&frontend) && !is_kept()
     }
 }
 
@@ -104,5 +115,41 @@ fn resolve(
         dialed
     } else {
         dialed.as_node_port()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use super::{Contents, Entry, Frontend, Stale, Transport};
+    use crate::features::services::frontend::{Kind, Outside, Target};
+    use crate::features::services::nat_table::contents::Previous;
+
+    /// Promise: clients lose their affinity to a terminating backend, even if outside callers still
+    /// get that backend. Affinities to a ready backend stay (control).
+    #[test]
+    fn a_terminating_backend_loses_its_affinities() {
+        let [near, far] = [1, 2].map(|host| SocketAddr::from(([10, 88, 0, host], 80)));
+        let frontend = Frontend {
+            address: [192, 0, 2, 1].into(),
+            port: 80,
+            transport: Transport::Tcp,
+        };
+        let [old, new] = [vec![near, far], vec![far]].map(|backends| {
+            let target = Target {
+                backends,
+                affinity_seconds: 600,
+                outside: Outside::LocalBackends(vec![near]),
+                ..Target::default()
+            };
+            Entry::new(frontend, Kind::External, &target)
+        });
+        let mut stale = Stale::default();
+        stale.note_affinities(frontend, &old, Some(&new));
+        let mut contents = Contents::default();
+        contents.set(frontend, Some(new), &mut Previous::default());
+        assert!(stale.is_affinity_stale(&contents, frontend, near));
+        assert!(!stale.is_affinity_stale(&contents, frontend, far));
     }
 }
