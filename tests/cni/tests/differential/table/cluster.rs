@@ -43,6 +43,10 @@ pub const CALLERS: [Host; 6] = [
 ];
 /// Without these limits, every refusal is sent.
 const NO_RATE_LIMITS: &str = "ipv4/icmp_ratemask=0 ipv6/icmp/ratemask=\n";
+/// Makes a backend forget closed connections at once. A masqueraded call has a random source port,
+/// which may match a socket in the state TIME_WAIT. The backend can then ignore the first SYN, and
+/// the test would count the call as silent, because it does not wait for a retransmission.
+const NO_TIME_WAIT: &str = "ipv4/tcp_max_tw_buckets=0";
 /// The Service CIDR and the network of the external addresses, first for IPv4 and then for IPv6.
 const SERVICE_NETWORKS: [[&str; 2]; 2] = [
     ["172.16.0.0/16", "198.18.0.0/16"],
@@ -144,6 +148,9 @@ impl Cluster {
 
     fn new(world: World, translator: Translator) -> Self {
         let hosts = Hosts::start(world);
+        for backend in BACKENDS {
+            sysctl(hosts.namespace(backend), NO_TIME_WAIT);
+        }
         // After these calls, all routes and neighbours are there.
         for from in CALLERS.into_iter().filter(|host| host.node().is_some()) {
             BACKENDS.into_iter().for_each(|to| hosts.talk(from, to));
