@@ -66,13 +66,18 @@ impl WhoHas {
             stale: self.freshness.stale,
         };
         let mut holder = Holder::new(session.client().who_has(request.clone()).await?, self.at);
-        if holder.answer.callers.is_some() && (self.peer.is_some() || with_port.is_some()) {
+        let is_shared = holder.answer.callers.is_some();
+        let is_about_a_connection = self.peer.is_some() || with_port.is_some();
+        // A log's time is not exact. So an address that was unused at that very time may still have
+        // been shared when the connection was made, for example later in the same second.
+        if is_about_a_connection && (is_shared || holder.is_unused()) {
             let source_port = with_port.map_or(0, |both| both.port());
             let mut answer = session
                 .client_with_long_timeout()
                 .list_callers(call(request, source_port, self.peer.unwrap_or_default()))
                 .await?;
-            holder.answer.callers = answer.callers.pop();
+            let callers = answer.callers.pop();
+            holder.answer.callers = callers.filter(|callers| is_shared || callers.count > 0);
             holder.gaps = answer.gaps;
         }
         Ok(Box::new(holder))

@@ -11,6 +11,8 @@ use berth_cni_tests::paths::packets::{connect, receive, round_trip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::list_history_request::Subject;
 use berth_proto::v1::{ListCallersRequest, ListHistoryRequest, Sighting};
+use berth_testkit::berthctl::{Answer, command};
+use berth_testkit::polling::wait_for;
 
 use super::findings::with_ports;
 use super::{guarded_office, keep_silent_udp_flows, udp_socket};
@@ -150,5 +152,40 @@ fn idle_ports_go_to_another_node() {
         assert_eq!(callers(&kubernetes, address, port, earlier_ms), ["first"]);
         assert_eq!(callers(&kubernetes, address, port, now_ms()), ["third"]);
         flow.assert_answered();
+    });
+}
+
+/// Promise: `whohas ADDRESS:PORT` allows for a log's inexact time, also if the egress claim did not
+/// exist at that very time. Without a port, the answer is about the exact time (control).
+#[test]
+fn whohas_names_callers_just_after_the_claim_has_ended() {
+    with_vxlan(|| {
+        let world = guarded_office(1);
+        world.announce_on_link();
+        let kubernetes = Kubernetes::start(&world, Vec::new());
+        let address = kubernetes.set_egress(CLAIM, with_ports(64))[0];
+        kubernetes.announcer(&world);
+        let pod = kubernetes.run(&world, 0, "billing", SELECTED);
+        let source = Flow::open(&world, &pod, 0).seen_as;
+        world.berthctl(&format!("claim delete {CLAIM}"));
+        let ended = wait_for("the claim has given up its address", || {
+            let holdings = world.berthctl(&format!("holdings --ip {address}"));
+            holdings["items"][0]["until"].as_str().map(str::to_owned)
+        });
+
+        let exact = world.berthctl(&format!("whohas {address} --at {ended}"));
+        assert!(
+            exact["claim"].is_null() && exact["callers"].is_null(),
+            "{exact}"
+        );
+        let question = format!("whohas {source} --at {ended}");
+        let answer = world.berthctl(&question);
+        let first = &answer["callers"]["candidates"][0];
+        assert_eq!(first["holding"]["pod"], "billing", "{answer}");
+
+        let mut as_text = command(&world.cluster.endpoints());
+        as_text.args(question.split(' ')).arg("--timeout=100s");
+        let text = world.outside.inside(|| Answer::of(&mut as_text)).stdout;
+        assert!(text.contains("just before or after; 1 candidate"), "{text}");
     });
 }

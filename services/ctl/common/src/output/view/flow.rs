@@ -188,10 +188,7 @@ fn name(end: &v1::FlowEnd) -> String {
 /// or any pod whose traffic the node masquerades. Returns one sentence, followed by a table if
 /// there are several candidates.
 pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
-    let candidates = callers.candidates.iter();
-    let candidates = Vec::from_iter(
-        candidates.filter_map(|candidate| Some((candidate.holding.as_ref()?, candidate.called))),
-    );
+    let candidates = candidates(callers);
     let node = candidates.first().map_or("", |(holding, _)| &holding.node);
     match candidates[..] {
         [(only, _)] if only.kind == "node" => return format!("{address}: node {node} ({moment})"),
@@ -228,19 +225,29 @@ pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
 /// Returns one sentence. Unless exactly one pod is known to have made the connection, a table of
 /// candidates follows.
 pub fn egress_callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
-    let candidates = callers.candidates.iter();
-    let pods = Vec::from_iter(
-        candidates.filter_map(|candidate| Some((candidate.holding.as_ref()?, candidate.called))),
-    );
-    if let [(only, true)] = pods[..] {
+    if let [(only, true)] = candidates(callers)[..] {
         let pod = holding::holder(only);
         return format!(
             "{address}: pod {pod} on node {}, by an egress claim ({moment})",
             only.node
         );
     }
-    let lines = pods.iter().map(|(pod, has_called)| {
-        let called = if *has_called { "yes" } else { "" };
+    let list = candidate_list(callers, moment);
+    format!("{address}: an egress claim, whose pods share it; {list}")
+}
+
+/// Describes which pods may have made a connection from `address`, which was unused at the time in
+/// question, but was a shared source address just before or after it.
+pub fn nearby_callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
+    let list = candidate_list(callers, moment);
+    format!("{address}: unused at that time, but shared by pods just before or after; {list}")
+}
+
+/// Returns the number of candidates and the time in question, followed by a table of the
+/// candidates.
+fn candidate_list(callers: &v1::Callers, moment: &str) -> String {
+    let lines = candidates(callers).into_iter().map(|(pod, has_called)| {
+        let called = if has_called { "yes" } else { "" };
         vec![
             holding::holder(pod),
             pod.node.clone(),
@@ -255,5 +262,12 @@ pub fn egress_callers(address: &str, callers: &v1::Callers, moment: &str) -> Str
     } else {
         "candidates"
     };
-    format!("{address}: an egress claim, whose pods share it; {count} {noun} ({moment})\n{table}")
+    format!("{count} {noun} ({moment})\n{table}")
+}
+
+/// Returns each candidate's holding, and whether its node has recorded a matching connection.
+fn candidates(callers: &v1::Callers) -> Vec<(&v1::Holding, bool)> {
+    let all = callers.candidates.iter();
+    all.filter_map(|candidate| Some((candidate.holding.as_ref()?, candidate.called)))
+        .collect()
 }

@@ -37,6 +37,14 @@ impl Holder {
         }
     }
 
+    /// Returns true if the address was free or cooling at the time in question.
+    pub fn is_unused(&self) -> bool {
+        matches!(
+            self.answer.state(),
+            v1::AddressState::Free | v1::AddressState::Cooling
+        )
+    }
+
     fn sentence(&self) -> String {
         let moment = match &self.at {
             Some(at) => format!("at {}", zone::shown(at)),
@@ -46,6 +54,9 @@ impl Holder {
         if let Some(callers) = &self.answer.callers {
             if v1::is_egress_claim(&self.answer.claim) {
                 return flow::egress_callers(address, callers, &moment);
+            }
+            if self.is_unused() {
+                return flow::nearby_callers(address, callers, &moment);
             }
             return flow::callers(address, callers, &moment);
         }
