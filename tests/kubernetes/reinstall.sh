@@ -24,6 +24,13 @@ has_no_hooks() {
     ! grep -E '/berth-(cleanup|uninstall)' <<<"$all"
 }
 has_finalizer() { [ -n "$(kubectl get vswitches --output 'jsonpath={.items[*].metadata.finalizers}')" ]; }
+# Succeeds if n1's clean-up pod waits for the new agent to stop, or if all clean-up pods are gone.
+has_clean_up_settled() {
+  local pods
+  pods=$(kubectl --namespace kube-system get pods --selector app.kubernetes.io/component=cleanup --output \
+    'jsonpath={range .items[*]}{.spec.nodeName} {.status.initContainerStatuses[?(@.name=="new-agent-end")].state}{"\n"}{end}') &&
+    { [ -z "$pods" ] || grep -q '^n1 .*running' <<<"$pods"; }
+}
 check_install() { # NEW-POD
   retry "$PATIENCE" has_no_hooks || has_no_hooks
   kubectl --namespace berth rollout status daemonset/berth-agent "--timeout=${PATIENCE}s" >/dev/null
@@ -47,7 +54,13 @@ step "an install cancels a working clean-up, and the node without pods keeps its
 tunnel=$(on cp cat /sys/class/net/vxlan.berth/ifindex)
 uninstall
 kubectl --namespace kube-system wait daemonset/berth-cleanup '--for=jsonpath={.status.numberReady}=1' "--timeout=${PATIENCE}s"
-install_chart berth
+# The agents need a folder that cp lacks for now, so n1's clean-up is cancelled long before cp's.
+on n1 mkdir /var/lib/gate
+install_chart berth --set-json 'agent.extraVolumes=[{"name": "gate", "hostPath": {"path": "/var/lib/gate", "type": "Directory"}}]' \
+  --set-json 'agent.extraVolumeMounts=[{"name": "gate", "mountPath": "/gate"}]'
+retry "$PATIENCE" has_clean_up_settled
+on cp ping -c 1 -W 3 "$(address_of one)" >/dev/null || fail "cp has lost the pods' network before its agent has started"
+on cp mkdir /var/lib/gate
 check_install two
 [ "$(on cp cat /sys/class/net/vxlan.berth/ifindex)" = "$tunnel" ] || fail "the clean-up has removed the tunnel"
 

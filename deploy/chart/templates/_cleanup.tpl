@@ -25,6 +25,15 @@ volumeMounts:
   - {name: cni-state, mountPath: /var/lib/cni}
 {{- end }}
 
+{{/* What a container needs for `berth-operator wait agent-end`. */}}
+{{- define "berth.agentEndContainer" -}}
+{{ include "berth.image" . }}
+securityContext:
+  {{- include "berth.confined" . | nindent 2 }}
+volumeMounts:
+  - {name: state, mountPath: /var/lib/berth-agent}
+{{- end }}
+
 {{/* An init container for hooks that were only rendered: kubectl may have applied them with the rest. */}}
 {{- define "berth.uninstallGuard" -}}
 - name: uninstall
@@ -111,13 +120,9 @@ spec:
         {{- include "berth.prepareContainer" (list . $namespace) | nindent 8 }}
         # An agent that runs for longer belongs to a new install, and the stages then do nothing.
         - name: agent-end
-          {{- include "berth.image" . | nindent 10 }}
           command: [berth-operator, wait, agent-end, --timeout-seconds=120]
           {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
-          securityContext:
-            {{- include "berth.confined" . | nindent 12 }}
-          volumeMounts:
-            - {name: state, mountPath: /var/lib/berth-agent}
+          {{- include "berth.agentEndContainer" . | nindent 10 }}
         - name: start
           command: [berth-agent, clean-up, --stage=start, --pod-count-file=/dev/termination-log]
           {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
@@ -126,6 +131,12 @@ spec:
           command: [berth-agent, clean-up, --stage=wait]
           {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
           {{- include "berth.cleanupContainer" . | nindent 10 }}
+        # A new install's agent ends the stage `wait` early, while pods may still use Berth. This container then keeps the pod
+        # unready, so that the nodes whose agent has not started yet keep their tunnel. The new operator deletes the DaemonSet.
+        - name: new-agent-end
+          command: [berth-operator, wait, agent-end]
+          {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
+          {{- include "berth.agentEndContainer" . | nindent 10 }}
       containers:
         - name: finish
           command: [berth-operator, wait, signal]

@@ -110,6 +110,7 @@ pub async fn wait(arguments: &Arguments, awaited: &Awaited) -> Result<(), Error>
 /// long as it runs.
 async fn wait_for_agent_exit(path: PathBuf, limit: Duration) -> Result<(), Error> {
     let begun = Instant::now();
+    info!("waiting until no agent runs on this node");
     loop {
         match File::open(&path)
             .map_err(TryLockError::Error)
