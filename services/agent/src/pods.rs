@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use berth_proto::v1::NodeAllocation;
 use nix::net::if_::if_nametoindex;
-use tokio::task::spawn_blocking;
 
 use attachments::Attachments;
 use in_flight::InFlight;
@@ -55,8 +54,7 @@ impl Pods {
         let mut attachments = self.store.attachments();
         let outcome = change(&mut attachments);
         if attachments.has_unsaved() {
-            let store = Arc::clone(&self.store);
-            spawn_blocking(move || store.flush_or_warn());
+            self.store.flush_in_background();
         }
         outcome
     }

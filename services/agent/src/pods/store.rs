@@ -7,9 +7,11 @@ mod migrate;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 
 use berth_datapath::{Attachment as Link, Owner};
+use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::attachments::Attachments;
@@ -35,6 +37,8 @@ const ENTRIES_MAX: usize = 2_048;
 pub struct Store {
     file: Mutex<File>,
     attachments: Mutex<Attachments>,
+    /// True if a background flush has been requested, and no flush has locked `file` since.
+    is_flush_queued: AtomicBool,
     boot_id: String,
     links_folder: PathBuf,
 }
@@ -80,6 +84,7 @@ impl Store {
                 needs_rewrite: is_old || is_copy || stored_header.boot_id != boot_id,
             }),
             attachments: Mutex::new(Attachments::restored(contents.records, is_exhaustive)),
+            is_flush_queued: AtomicBool::new(false),
             boot_id: boot_id.to_owned(),
             links_folder: state_dir.join(LINKS),
         };
@@ -105,6 +110,7 @@ impl Store {
     /// file.
     pub fn flush(&self) -> io::Result<()> {
         let mut file = self.file.lock();
+        self.is_flush_queued.store(false, Ordering::SeqCst);
         let written = if file.needs_rewrite || file.appended >= ENTRIES_MAX {
             self.rewrite(&mut file)
         } else {
@@ -118,6 +124,15 @@ impl Store {
         if let Err(reason) = self.flush() {
             warn!(%reason, "cannot save the records of this node's pods; free up space on the disk that holds --state-dir before the agent \
                 restarts");
+        }
+    }
+
+    /// Flushes on another thread, unless such a flush is already waiting for the file. The waiting
+    /// flush will write the new changes too, so a stalled disk does not cost a thread for each pod.
+    pub fn flush_in_background(self: &Arc<Self>) {
+        if !self.is_flush_queued.swap(true, Ordering::SeqCst) {
+            let store = Arc::clone(self);
+            spawn_blocking(move || store.flush_or_warn());
         }
     }
 

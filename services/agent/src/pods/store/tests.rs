@@ -360,3 +360,29 @@ fn the_journal_stays_small() {
     );
     assert!(attachments.is_inherited(&exists));
 }
+
+/// Promise: changes during a stalled write share one background flush, which saves them all. The
+/// second round shows that later changes get a new flush.
+#[tokio::test]
+async fn a_stalled_disk_blocks_one_thread() {
+    let folder = TempDir::new().expect("a folder");
+    let store = Arc::new(open(&folder));
+    // Each background flush holds a reference to the store until it ends.
+    let flush_count = || Arc::strong_count(&store) - 1;
+    for round in 1..=2 {
+        {
+            let _stalled = store.file.lock();
+            for number in 0..50 {
+                let name = format!("{round}-{number}");
+                let key = Key::of_container(&name);
+                store.attachments().insert(key, allocation(&name));
+                store.flush_in_background();
+            }
+            assert_eq!(flush_count(), 1);
+        }
+        while flush_count() > 0 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(open(&folder).attachments().records().len(), 50 * round);
+    }
+}
