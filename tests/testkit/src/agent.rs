@@ -208,7 +208,7 @@ impl Agent {
         String::from_utf8_lossy(&bytes).matches(vswitch).count()
     }
 
-    /// What it has in memory beside the pages of its program, kilobytes.
+    /// Returns the agent's resident anonymous memory.
     pub fn own_kb(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()));
         let status = status.expect("it runs");
@@ -219,6 +219,24 @@ impl Agent {
         number
             .and_then(|number| number.parse().ok())
             .expect("a number")
+    }
+
+    /// Returns the part of [`Self::own_kb`] that consists of changed pages of the program's file.
+    /// The loader changes most of them when it relocates the program, so they grow with its size.
+    pub fn relocated_kb(&self) -> u64 {
+        let maps = fs::read_to_string(format!("/proc/{}/smaps", self.process.id()));
+        let mut is_program = false;
+        let mut total_kb = 0;
+        for line in maps.expect("it runs").lines() {
+            let words = Vec::from_iter(line.split_whitespace());
+            if !words[0].ends_with(':') {
+                // This line begins a mapping, and names its file.
+                is_program = line.contains("/berth-agent");
+            } else if is_program && words[0] == "Anonymous:" {
+                total_kb += words[1].parse::<u64>().expect("a number");
+            }
+        }
+        total_kb
     }
 
     /// How long processors have worked for it since it was started, by the kernel's account.
