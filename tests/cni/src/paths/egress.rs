@@ -15,6 +15,7 @@ use super::packets::PORT;
 use super::router::{Daemon, Peering, Router};
 use super::{World, addresses, ip};
 use crate::admin::until;
+use crate::berthctl;
 pub use short_calls::ShortCalls;
 
 pub const CLAIM: &str = "default/shop/egress=partner";
@@ -53,6 +54,21 @@ impl World {
             (0..self.nodes.len()).all(|at| router.is_synced(Peering::EXTERNAL, at))
         });
         router
+    }
+
+    /// Deletes [`CLAIM`], and waits until it is gone.
+    ///
+    /// The command waits only three seconds for the nodes to confirm, which a busy machine can
+    /// exceed. It then fails, and the deletion must finish by itself.
+    pub fn delete_egress_claim(&self) {
+        let endpoints = self.cluster.endpoints();
+        let words = ["claim", "delete", CLAIM, "--timeout", "100s"];
+        let answer = self.outside.inside(|| berthctl::call(&endpoints, &words));
+        let is_unconfirmed = answer.stderr.contains("until these nodes confirm");
+        assert!(answer.exit == 0 || is_unconfirmed, "{answer:?}");
+        until("the egress claim is gone", || {
+            !self.berthctl("claim list").to_string().contains(CLAIM)
+        });
     }
 
     fn create_public(&self, announce: &str, cidrs: [&str; 2]) {

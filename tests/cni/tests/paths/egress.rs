@@ -177,7 +177,7 @@ pub fn selected_pods_share_the_address() {
         });
         kubernetes.report([policy("closed", "nobody", None, Some(Vec::new()))]);
 
-        world.berthctl(&format!("claim delete {CLAIM}"));
+        world.delete_egress_claim();
         for node in &world.nodes {
             until("the node has forgotten the claim", || {
                 traces(node, &shared).is_empty() && !node.agent.state().join("egress").exists()

@@ -259,7 +259,7 @@ impl Run {
                 for caller in &mut self.callers {
                     caller.lasting = None;
                 }
-                self.world.berthctl(&format!("claim delete {CLAIM}"));
+                self.world.delete_egress_claim();
                 self.shared = self
                     .kubernetes
                     .set_egress(CLAIM, with_first_ports(FIRST_PORTS[0]));

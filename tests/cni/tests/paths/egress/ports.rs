@@ -167,7 +167,7 @@ fn whohas_names_callers_just_after_the_claim_has_ended() {
         kubernetes.announcer(&world);
         let pod = kubernetes.run(&world, 0, "billing", SELECTED);
         let source = Flow::open(&world, &pod, 0).seen_as;
-        world.berthctl(&format!("claim delete {CLAIM}"));
+        world.delete_egress_claim();
         let ended = wait_for("the claim has given up its address", || {
             let holdings = world.berthctl(&format!("holdings --ip {address}"));
             holdings["items"][0]["until"].as_str().map(str::to_owned)
