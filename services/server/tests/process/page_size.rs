@@ -3,6 +3,7 @@
 use crate::harness::*;
 use berth_proto::v1;
 use prost::Message;
+use tonic::Code;
 
 /// The largest message that a gRPC client accepts by default.
 const CLIENT_BYTES_MAX: usize = 4 << 20;
@@ -17,7 +18,16 @@ async fn read_history(server: &Berthd, newest_first: bool) -> Vec<v1::EventGroup
     };
     let mut groups = Vec::new();
     loop {
-        let page = admin.list_history(request.clone()).await;
+        // The server reads the history at a low priority, so a busy machine can delay a large page
+        // beyond the server's time limit. Such an answer says nothing about the page's size.
+        let page = eventually(
+            "the server answers within its time limit",
+            async || match admin.list_history(request.clone()).await {
+                Err(status) if status.code() == Code::DeadlineExceeded => Err(status),
+                answer => Ok(answer),
+            },
+        )
+        .await;
         let page = page.expect("a page that the client can read").into_inner();
         groups.extend(page.groups);
         if page.next_page_token.is_empty() {
