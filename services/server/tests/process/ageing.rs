@@ -9,6 +9,7 @@ use berth_proto::v1;
 use berth_testkit::polling::eventually_within;
 use berth_testkit::repetitions;
 use futures::stream::{self, StreamExt};
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -22,12 +23,16 @@ const MONTH_MS: u64 = 365 * 86_400_000 / 12;
 const FILLED_MONTH: u8 = 18;
 const CLAIMS_PER_MONTH: u64 = 3;
 const CALLS_AT_ONCE: usize = 40;
+/// The metrics' labels whose values come from fixed lists. Timing decides which of these values a
+/// server has met, for example which errors it answered during a failover.
+const BOUNDED_LABELS: [&str; 6] = ["method", "code", "le", "reason", "severity", "alert"];
 
 /// What the first server has at the end of a month. That one never restarts.
 #[derive(Debug)]
 struct Size {
     rows: u64,
-    series: u64,
+    /// The metrics' series, without [`BOUNDED_LABELS`].
+    series: BTreeSet<String>,
     /// The newest backup has the ledger and all kept history.
     backup_bytes: u64,
     log_bytes: u64,
@@ -46,7 +51,7 @@ impl Size {
         let is_level = |now: u64, before: u64| now <= before + before / 10;
         // The history's files go a whole volume at a time, and sled reuses its space in large segments.
         is_level(self.rows, earlier.rows)
-            && is_level(self.series, earlier.series)
+            && is_level(self.series.len() as u64, earlier.series.len() as u64)
             && is_level(self.backup_bytes, earlier.backup_bytes)
             && self.history_bytes <= earlier.history_bytes + (32 << 20)
             && self.log_bytes <= earlier.log_bytes * 2
@@ -221,10 +226,7 @@ impl Cluster {
         })
         .await;
         assert!(!scrape.contains(&name(month - 1)), "{scrape}");
-        // Timing decides when a server first answers a method, which adds a whole histogram. `berth_calls_total` has the same labels.
-        let is_counted =
-            |line: &&str| line.starts_with("berth_") && !line.starts_with("berth_call_seconds");
-        let series = scrape.lines().filter(is_counted);
+        let series = scrape.lines().filter(|line| line.starts_with("berth_"));
         // Retention waits for a moment without a backup.
         for attempt in 0.. {
             if self.keeps_only_a_year(month).await {
@@ -237,7 +239,7 @@ impl Cluster {
         let data = self.plan.data(0);
         Size {
             rows: sum(&scrape, "berth_ledger_rows"),
-            series: series.count() as u64,
+            series: series.map(without_bounded_labels).collect(),
             backup_bytes: bytes(&self.folder.path().join("backups").join(backup)),
             log_bytes: bytes(&Path::new(&data).join("log")),
             history_bytes: bytes(&Path::new(&data).join("events")),
@@ -260,6 +262,17 @@ fn pods() -> impl stream::Stream<Item = u64> {
 
 fn pods_per_month() -> u64 {
     repetitions(40, 3_000)
+}
+
+/// Returns the metric's name and labels in a line of a scrape, except for [`BOUNDED_LABELS`].
+fn without_bounded_labels(line: &str) -> String {
+    let (series, _value) = line.rsplit_once(' ').expect("a series and its value");
+    let is_bounded = |part: &str| {
+        part.split_once('=')
+            .is_some_and(|(label, _)| BOUNDED_LABELS.contains(&label))
+    };
+    let parts = series.split_terminator(['{', ',', '}']);
+    Vec::from_iter(parts.filter(|part| !is_bounded(part))).join(" ")
 }
 
 /// The sum of the series that begin so.
