@@ -185,6 +185,7 @@ async fn add_subjects(world: &World) -> Vec<Report> {
     until_added(world.client.clone(), in_other_cluster).await;
     world.node(1, INSTANCE_TYPE).await;
     facts.push(add_pod(world, &name(1), "shop", "cloud-0").await);
+    facts.extend([node_fact("rack-a"), node_fact(&name(1))]);
     world.until_quiet().await;
     facts
 }
@@ -230,6 +231,7 @@ async fn add_group(world: &World, group: usize, vswitch: &str, pods: usize) -> V
     };
     client.reserve(reservation).await.expect("a reservation");
     let mut facts = vec![add_pod(world, &name(2 + group), "crowd", &format!("vm-{group}")).await];
+    facts.extend([node_fact(&node), node_fact(&name(2 + group))]);
     for number in 0..2 {
         let address = format!("172.16.{group}.{}", 1 + number);
         facts.push(add_agent(world, &format!("agent-{group}-{number}"), &address).await);
@@ -292,6 +294,12 @@ async fn add_agent(world: &World, node: &str, address: &str) -> Report {
         ..Default::default()
     };
     client.renew_session(renewal).await.expect("a renewal");
+    node_fact(node)
+}
+
+/// Returns the fact that Kubernetes has this Node. Without it, the leader would take the node for
+/// deleted, and release its pods' addresses in the middle of a slow run.
+fn node_fact(node: &str) -> Report {
     Report::Node(v1::NodeFact {
         name: node.into(),
         ..Default::default()
