@@ -29,7 +29,8 @@ pub struct Inventory<'a> {
     pub data: Vec<Data<'a>>,
     /// The newest raft cluster of this installation, with its latest known members. It is chosen
     /// from the operator's record, the ledger's copy in Kubernetes, and the data on the disks.
-    /// `None` if Kubernetes has neither a recorded cluster nor a copy.
+    /// `None` if Kubernetes has neither a recorded cluster nor a copy, and no server has just
+    /// created a cluster.
     pub(crate) newest: Option<&'a Summary>,
 }
 
@@ -41,7 +42,8 @@ impl<'a> Inventory<'a> {
         }
         data.sort_by_key(|data| (data.node, data.folder));
         let copy = facts.copy.as_ref().map(|copy| &copy.summary);
-        let installation = facts.record.cluster.as_ref().or(copy);
+        let recorded = facts.record.cluster.as_ref().or(copy);
+        let installation = recorded.or_else(|| founded_cluster(facts, &data));
         let mut known = Vec::from_iter(copy.into_iter().chain(installation));
         let is_believed = |data: &&Data| {
             let is_dismissed = data.summary.is_some_and(|own| facts.is_decided(own));
@@ -132,6 +134,15 @@ impl<'a> Inventory<'a> {
             format!("another ledger of Berth exists, and may hold static addresses: {found}");
         Some(Finding::new(cause, [Fix::ContinueOtherLedger]))
     }
+}
+
+/// Returns the cluster on the PVC that the operator chose for a new cluster. The operator records a
+/// cluster only after its leader has answered. Until then, this summary shows that the new
+/// cluster's data belongs to this installation and is not lost.
+fn founded_cluster<'a>(facts: &Facts, all: &[Data<'a>]) -> Option<&'a Summary> {
+    let chosen = facts.record.bootstrap_claim.as_ref()?;
+    let is_chosen = |data: &&Data| data.server.and_then(Server::claim_uid) == Some(chosen);
+    all.iter().find(is_chosen)?.summary
 }
 
 /// Returns the server data that is stored on one node. Both the node and a server that runs there

@@ -252,8 +252,10 @@ fn wait_for_disks<'a>(facts: &'a Facts, inventory: &Inventory) -> Option<Goal<'a
 mod tests {
     use super::*;
     use crate::decision::Marks;
-    use crate::facts::{Node, Operators, Pod, Settings};
+    use crate::facts::{Claim, Node, Operators, Pod, Settings};
     use crate::plan::plan;
+    use crate::record::Record;
+    use berth_disks::{Disk, Folder};
 
     /// Promise: an operator that cannot reach a ready server for a minute gives way to another, or else adds the server beside which
     /// another can start. It does nothing during a shorter interruption (the control).
@@ -301,5 +303,57 @@ mod tests {
         assert_eq!(step(2, 61), Some(Step::GiveWay));
         assert_eq!(step(1, 61), Some(Step::ScaleServers(2)));
         assert_eq!(step(2, 59), None);
+    }
+
+    /// Promise: if a new cluster's leader has not answered the operator yet, the finding does not
+    /// say that its data is lost. Control: the same data on another PVC is not trusted.
+    #[test]
+    fn a_new_cluster_is_not_called_lost() {
+        let cause = |chosen_claim: &str| {
+            let summary = Summary {
+                cluster_id: "new".into(),
+                first_cluster_id: "new".into(),
+                member_id: 1,
+                server: "berth-0".into(),
+                voters: vec![1],
+                ..Summary::default()
+            };
+            let server = Server {
+                name: "berth-0".into(),
+                pod: Some(Pod {
+                    node: Some("n1".into()),
+                    ..Pod::default()
+                }),
+                claim: Some(Claim {
+                    uid: "first".into(),
+                    ..Claim::default()
+                }),
+                disk: Some(Disk {
+                    state: State::Running,
+                    own: Folder {
+                        name: String::new(),
+                        summary: Some(summary),
+                    },
+                    ..Disk::default()
+                }),
+                ..Server::default()
+            };
+            let facts = Facts {
+                nodes: [("n1".to_owned(), Node::default())].into(),
+                servers: vec![server],
+                record: Record {
+                    voters: ["berth-0".to_owned()].into(),
+                    bootstrap_claim: Some(chosen_claim.to_owned()),
+                    ..Record::default()
+                },
+                has_begun: true,
+                ..Facts::default()
+            };
+            plan(&facts).finding.expect("there is no leader").cause
+        };
+        let new = cause("first");
+        assert!(new.ends_with("its data are still there"), "{new}");
+        let unknown = cause("another");
+        assert!(unknown.contains("are lost"), "{unknown}");
     }
 }
