@@ -24,13 +24,12 @@ const THREADS_PER_CORE: usize = 2;
 const PATIENT: &str = "tests/integration cloud";
 /// These packages' tests read no clock, so they yield the processor to the tests that do.
 const DETERMINISTIC: [&str; 3] = ["services/domain", "services/policy", "tests/sim"];
-/// These programs get a higher priority than the many tests beside them. The first two run one test at a time, and the last runs the
-/// README's load test, whose servers must keep up.
-const PRIORITIZED: [&str; 3] = [
-    "tests/integration faults",
-    "tests/operator objects",
-    "tests/xtask demo",
-];
+/// These programs run one test at a time, so they get a higher priority than the many tests beside
+/// them.
+const PRIORITIZED: [&str; 2] = ["tests/integration faults", "tests/operator objects"];
+/// This program runs alone, after all others. It runs the README's load test, which needs a whole
+/// core to meet its latency thresholds.
+const ALONE: &str = "tests/xtask demo";
 /// A program that runs longer is killed, so that its output shows which test hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
 
@@ -52,22 +51,23 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
     flushed.map_err(|error| Error::system("cannot flush the build to disk", &error))?;
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let threads = THREADS_PER_CORE * cores;
-    let waiting = Mutex::new(times::longest_last(programs)?);
+    let mut shared = times::longest_last(programs)?;
+    shared.retain(|program| program.name != ALONE);
+    let waiting = Mutex::new(shared);
     let ran = Mutex::new(Vec::new());
     // In a function of its own: else the lock would be held while the program runs.
     let next = || lock(&waiting).pop();
+    let run_program = |program: &Program| -> Result<()> {
+        let mut command = program.command(&built, threads);
+        command.envs(variables.iter().copied());
+        let item = Ran::of(&program.name, command)?;
+        let mut ran = lock(&ran);
+        item.show(&format!("--- {} of {}:", ran.len() + 1, programs.len()))?;
+        ran.push(item);
+        Ok(())
+    };
     thread::scope(|scope| {
-        let work = || -> Result<()> {
-            while let Some(program) = next() {
-                let mut command = program.command(&built, threads);
-                command.envs(variables.iter().copied());
-                let item = Ran::of(&program.name, command)?;
-                let mut ran = lock(&ran);
-                item.show(&format!("--- {} of {}:", ran.len() + 1, programs.len()))?;
-                ran.push(item);
-            }
-            Ok(())
-        };
+        let work = || std::iter::from_fn(next).try_for_each(|program| run_program(&program));
         let workers: Vec<_> = (0..=cores).map(|_| scope.spawn(work)).collect();
         let ended = |worker: thread::ScopedJoinHandle<'_, Result<()>>| {
             let died = |_| Error::new("a thread that runs tests died");
@@ -75,6 +75,9 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
         };
         workers.into_iter().try_for_each(ended)
     })?;
+    if let Some(program) = programs.iter().find(|program| program.name == ALONE) {
+        run_program(program)?;
+    }
     let ran = ran.into_inner().unwrap_or_default();
     Ok(sum(name, &ran, begun.elapsed()))
 }
