@@ -364,7 +364,7 @@ fn the_journal_stays_small() {
 /// Promise: changes during a stalled write share one background flush, which saves them all. The
 /// second round shows that later changes get a new flush.
 #[tokio::test]
-async fn a_stalled_disk_blocks_one_thread() {
+async fn changes_during_a_stalled_write_share_one_flush() {
     let folder = TempDir::new().expect("a folder");
     let store = Arc::new(open(&folder));
     // Each background flush holds a reference to the store until it ends.
