@@ -226,6 +226,19 @@ impl Router {
             && shown.contains("End-of-RIB received: IPv4 Unicast, IPv6 Unicast")
     }
 
+    /// Returns true if this node's session is down and the router is ready for a new one.
+    ///
+    /// FRR is ready one second after a session has ended, when its start timer has fired. Because of
+    /// a race, FRR 8.4 drops a session that comes up at that very moment, with all its routes.
+    pub fn awaits_session(&self, peering: Peering, at: usize) -> bool {
+        if self.daemon == Daemon::Bird {
+            return !self.is_synced(peering, at);
+        }
+        let address = peering.address(node_number(at));
+        self.ask(&format!("show bgp neighbors {address}"))
+            .contains("BGP state = Active")
+    }
+
     /// The nodes to which the kernel's route for exactly this prefix leads.
     pub fn next_hops(&self, world: &World, prefix: &str) -> Vec<usize> {
         let family = if prefix.contains(':') { "-6" } else { "-4" };

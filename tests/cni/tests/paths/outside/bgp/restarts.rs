@@ -17,7 +17,7 @@ fn restart(site: &mut Site, pod: &Running, end: impl FnOnce(&mut Agent) + Send) 
     let withdrawn = router.withdrawn_during(|| {
         let lost = lost_in_both_families(&far, pod, || {
             end(&mut node.agent);
-            until("the session is down", || !router.is_synced(peering, 0));
+            until("the session is down", || router.awaits_session(peering, 0));
             node.restart_agent();
             until("the session is back", || router.is_synced(peering, 0));
         });
