@@ -2028,7 +2028,7 @@ spec:
         seLinuxOptions: {"level":"s0","type":"spc_t"}
       initContainers:
         - name: certificate
-          image: "localhost/berth:0.9.0"
+          image: "localhost/berth:0.10.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node, --certificate-only]
           env: &node
@@ -2059,7 +2059,7 @@ spec:
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         - name: prepare
-          image: "localhost/berth:0.9.0"
+          image: "localhost/berth:0.10.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, prepare-node]
           resources: {"limits":{"memory":"128Mi"},"requests":{"cpu":"5m","memory":"16Mi"}}
@@ -2071,7 +2071,7 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}
       containers:
         - name: agent
-          image: "localhost/berth:0.9.0"
+          image: "localhost/berth:0.10.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, run-agent]
           env:
@@ -2141,7 +2141,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: node
-          image: "localhost/berth:0.9.0"
+          image: "localhost/berth:0.10.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node]
           env: *node
@@ -2158,7 +2158,7 @@ spec:
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         # It asks the runtime for its CNI folders and writes there, so it has the node's root, and no token.
         - name: install
-          image: "localhost/berth:0.9.0"
+          image: "localhost/berth:0.10.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, install]
           env:
@@ -2273,7 +2273,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berth-operator
-          image: "localhost/berth:0.9.0"
+          image: "localhost/berth:0.10.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator]
           env:
@@ -2445,7 +2445,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berthd
-          image: "localhost/berth:0.9.0"
+          image: "localhost/berth:0.10.0"
           imagePullPolicy: IfNotPresent
           command: [berthd]
           envFrom:
@@ -2809,7 +2809,7 @@ spec:
     # An image of an unknown release is assumed to support every cluster version.
     - name: byImage
       expression: >-
-        variables.releases.map(release, {"0.1":4,"0.2":5,"0.3":6,"0.4":7,"0.5":8,"0.6":9,"0.7":10,"0.8":11,"0.9":12}[?release].orValue(1000))
+        variables.releases.map(release, {"0.1":4,"0.10":12,"0.2":5,"0.3":6,"0.4":7,"0.5":8,"0.6":9,"0.7":10,"0.8":11,"0.9":12}[?release].orValue(1000))
     - name: isImageTooOld
       expression: >-
         variables.byImage[0] < variables.needed &&

@@ -12,7 +12,7 @@ spec:
   securityContext: {runAsUser: 65532}
   initContainers:
     - name: get-credentials
-      image: &berth localhost/berth:0.9.0
+      image: &berth localhost/berth:0.10.0
       command: [berth-operator, credentials, /berth, --observer=default/history-reader, --once]
       volumeMounts: &mounts [{name: berth, mountPath: /berth}]
   containers:

@@ -24,7 +24,7 @@ spec:
         seLinuxOptions: {type: spc_t, level: s0}
       initContainers:
         - name: get-credentials
-          image: &berth localhost/berth:0.9.0
+          image: &berth localhost/berth:0.10.0
           command: [berth-operator, credentials, /var/lib/example-shim, --node=$(NODE), --once]
           env:
             - &node {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}

@@ -5,7 +5,7 @@
 
 {{/* The highest cluster version that each release supports, as JSON. Add a release when the next one begins. */}}
 {{- define "berth.clusterVersions" -}}
-{{- $all := dict "0.1" 4 "0.2" 5 "0.3" 6 "0.4" 7 "0.5" 8 "0.6" 9 "0.7" 10 "0.8" 11 }}
+{{- $all := dict "0.1" 4 "0.2" 5 "0.3" 6 "0.4" 7 "0.5" 8 "0.6" 9 "0.7" 10 "0.8" 11 "0.9" 12 }}
 {{- toJson (set $all (regexFind "^[0-9]+[.][0-9]+" .Chart.AppVersion) (include "berth.maxClusterVersion" . | int)) }}
 {{- end }}
 
