@@ -83,7 +83,7 @@ metadata:
   name: berth-network
   namespace: berth
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 data:
   subnets.json: |
     [
@@ -120,7 +120,7 @@ metadata:
   name: berth-server
   namespace: berth
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 data:
   BERTH_INITIAL_CLUSTER_STATE: new
   BERTH_ALLOW_FLOWS_EXPORT: "false"
@@ -142,7 +142,7 @@ metadata:
   name: bgppeers.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 spec:
   group: berth.io
   scope: Cluster
@@ -409,7 +409,7 @@ metadata:
   name: ipclaims.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 spec:
   group: berth.io
   scope: Namespaced
@@ -648,7 +648,7 @@ metadata:
   name: ipclaimtemplates.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 spec:
   group: berth.io
   scope: Namespaced
@@ -833,7 +833,7 @@ metadata:
   name: ipquotas.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 spec:
   group: berth.io
   scope: Namespaced
@@ -914,7 +914,7 @@ metadata:
   name: nodepools.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 spec:
   group: berth.io
   scope: Cluster
@@ -1075,7 +1075,7 @@ metadata:
   name: podnetworkings.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 spec:
   group: berth.io
   scope: Cluster
@@ -1327,7 +1327,7 @@ metadata:
   name: vswitches.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 spec:
   group: berth.io
   scope: Cluster
@@ -1541,7 +1541,7 @@ kind: ClusterRole
 metadata:
   name: berth-agent
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 rules:
   - apiGroups: [certificates.k8s.io]
     resources: [certificatesigningrequests]
@@ -1562,7 +1562,7 @@ kind: ClusterRole
 metadata:
   name: berth-operator
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
@@ -1740,7 +1740,7 @@ metadata:
   name: berth-agent
   namespace: berth
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 rules:
   - apiGroups: [""]
     resources: [configmaps]
@@ -1755,7 +1755,7 @@ metadata:
   name: berth-operator
   namespace: berth
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -1981,7 +1981,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: agent
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
 spec:
   selector:
@@ -1996,7 +1996,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: agent
       annotations:
-        berth.io/max-cluster-version: "12"
+        berth.io/max-cluster-version: "13"
     spec:
       serviceAccountName: berth-agent
       # Only the two containers that speak with Kubernetes have a token.
@@ -2210,7 +2210,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: operator
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
 spec:
   # The operator sets its own replicas: a second pod without a node would block every rollout.
@@ -2228,7 +2228,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: operator
       annotations:
-        berth.io/max-cluster-version: "12"
+        berth.io/max-cluster-version: "13"
     spec:
       serviceAccountName: berth-operator
       priorityClassName: "system-cluster-critical"
@@ -2338,7 +2338,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: server
   annotations:
-    berth.io/max-cluster-version: "12"
+    berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
 spec:
   serviceName: berth
@@ -2356,7 +2356,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: server
       annotations:
-        berth.io/max-cluster-version: "12"
+        berth.io/max-cluster-version: "13"
         "berth.io/config": "572372ce93a4ecb8"
     spec:
       serviceAccountName: berth
@@ -2809,7 +2809,7 @@ spec:
     # An image of an unknown release is assumed to support every cluster version.
     - name: byImage
       expression: >-
-        variables.releases.map(release, {"0.1":4,"0.10":12,"0.2":5,"0.3":6,"0.4":7,"0.5":8,"0.6":9,"0.7":10,"0.8":11,"0.9":12}[?release].orValue(1000))
+        variables.releases.map(release, {"0.1":4,"0.10":13,"0.2":5,"0.3":6,"0.4":7,"0.5":8,"0.6":9,"0.7":10,"0.8":11,"0.9":12}[?release].orValue(1000))
     - name: isImageTooOld
       expression: >-
         variables.byImage[0] < variables.needed &&

@@ -1,6 +1,6 @@
 {{/* The highest cluster version that this release supports. It must equal `supported_versions()` in the crate berth-domain. */}}
 {{- define "berth.maxClusterVersion" -}}
-12
+13
 {{- end }}
 
 {{/* The highest cluster version that each release supports, as JSON. Add a release when the next one begins. */}}

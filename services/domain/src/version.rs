@@ -111,9 +111,11 @@ pub const V11: ClusterVersion = ClusterVersion(11);
 /// - adding a second IP family to an existing vSwitch, and
 /// - adding an address of that family to the vSwitch's existing claims (`move-claim`).
 pub const V12: ClusterVersion = ClusterVersion(12);
+/// Cluster version 13 has everything that release 0.10.0 adds to the log.
+pub const V13: ClusterVersion = ClusterVersion(13);
 /// A cluster version that no release has yet. Test builds support it in order to rehearse an
 /// upgrade.
-pub const REHEARSAL: ClusterVersion = ClusterVersion(13);
+pub const REHEARSAL: ClusterVersion = ClusterVersion(14);
 
 /// Returns the cluster versions that this release supports. The lower bound rises when a release
 /// drops support for an old log format.
@@ -123,7 +125,7 @@ pub fn supported_versions() -> VersionRange {
         highest: if has(Planted::NextVersion) {
             REHEARSAL
         } else {
-            V12
+            V13
         },
     }
 }
