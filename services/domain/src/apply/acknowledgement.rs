@@ -65,7 +65,7 @@ fn deletion(row: &Arc<Acknowledgement>) -> Change {
 mod tests {
     use super::{Acknowledge, Acknowledgement, ENDED_MAX, ROWS_MAX, Refusal};
     use crate::Ledger;
-    use crate::apply::testing::{World, name};
+    use crate::apply::testing::{World, name, newest};
     use crate::command::Command;
     use crate::id::{FindingId, Principal, Reason};
     use crate::version::{V7, V8};
@@ -85,11 +85,13 @@ mod tests {
     /// Promise: acknowledgements need version 8, outlive a snapshot and are limited in number; ended ones make room.
     #[test]
     fn acknowledgements_are_stored_and_bounded() {
-        let mut world = World::new();
-        world.raise(V7);
+        let mut world = World::at(V7);
         let early = world.refused(acknowledge(0));
-        assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-        world.raise(V8);
+        assert!(
+            matches!(early, Refusal::VersionTooLow { needed: V8, .. }),
+            "{early}"
+        );
+        world.raise(newest());
         for node in 0..ROWS_MAX {
             world.done(acknowledge(node));
         }

@@ -174,7 +174,6 @@ mod tests {
     use crate::command::{Adopt, Command};
     use crate::invariant;
     use crate::outcome::Refusal;
-    use crate::version::V6;
 
     /// For the pod of the sandbox `pod`.
     fn adopt(world: &World, pod: &str, container: &str, address: &str) -> Command {
@@ -192,7 +191,6 @@ mod tests {
     #[test]
     fn an_adopted_address_is_its_pods() {
         let mut world = World::new();
-        world.raise(V6);
         world.done(adopt(&world, "c1", "c1", "10.0.0.10"));
         let group = world.groups.last().expect("one");
         assert_eq!(invariant::steps_allowed(group), Ok(()));
@@ -208,7 +206,6 @@ mod tests {
     #[test]
     fn an_import_ends_nothing() {
         let mut world = World::new();
-        world.raise(V6);
         world.bind(world.add("c1", "10.0.0.10"));
         let refused = world.refused(adopt(&world, "c2", "c2", "10.0.0.10"));
         assert!(refused.to_string().contains("pod-c1"), "{refused}");

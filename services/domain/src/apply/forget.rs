@@ -26,13 +26,11 @@ mod tests {
     use super::*;
     use crate::apply::testing::*;
     use crate::command::Command;
-    use crate::version::V11;
 
     /// Promise: an address keeps its row while it is bound or cools, and loses it once it is free (the control).
     #[test]
     fn only_free_addresses_are_forgotten() {
         let mut world = World::new();
-        world.raise(V11);
         let forget = Command::Forget(Forget {
             vswitch: world.vswitch,
             addresses: vec![ip("10.0.0.10")],

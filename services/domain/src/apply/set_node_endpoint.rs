@@ -52,15 +52,17 @@ mod tests {
     /// Promise: an endpoint needs version 6, is written once, is hashed, and outlives a new registration and a snapshot.
     #[test]
     fn an_endpoint_is_written_once_and_kept() {
-        let mut world = World::new();
+        let mut world = World::at(V5);
         let command = set(&world, &["192.0.2.1", "2001:db8::1"]);
-        world.raise(V5);
         let early = world.refused(command.clone());
-        assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-        world.raise(V6);
-        let (mut other, elsewhere) = (World::new(), set(&world, &["192.0.2.2"]));
-        other.raise(V5);
-        other.raise(V6);
+        assert!(
+            matches!(early, Refusal::VersionTooLow { needed: V6, .. }),
+            "{early}"
+        );
+        world.raise(newest());
+        let (mut other, elsewhere) = (World::at(V5), set(&world, &["192.0.2.2"]));
+
+        other.raise(newest());
         other.done(elsewhere);
         world.done(command.clone());
         assert_ne!(world.ledger.chain(), other.ledger.chain());
@@ -79,7 +81,7 @@ mod tests {
     /// Promise: a node's networks need version 7, and outlive a snapshot.
     #[test]
     fn networks_need_version_7() {
-        let mut world = World::new();
+        let mut world = World::at(V6);
         let endpoint = NodeEndpoint {
             addresses: vec![[192, 0, 2, 1].into()],
             vxlan_port: 0,
@@ -92,10 +94,12 @@ mod tests {
             node,
             endpoint: endpoint.clone(),
         });
-        world.raise(V6);
         let early = world.refused(command.clone());
-        assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-        world.raise(V7);
+        assert!(
+            matches!(early, Refusal::VersionTooLow { needed: V7, .. }),
+            "{early}"
+        );
+        world.raise(newest());
         world.done(command);
         let restored = Ledger::from_records(world.ledger.records()).expect("whole");
         assert_eq!(restored.node(node).expect("there").endpoint, Some(endpoint));
@@ -105,7 +109,6 @@ mod tests {
     #[test]
     fn an_unusable_endpoint_is_refused() {
         let mut world = World::new();
-        world.raise(V6);
         let two = ["192.0.2.1", "192.0.2.2"];
         for addresses in [&[][..], &["0.0.0.0"], &["ff02::1"], &two] {
             let refusal = world.refused(set(&world, addresses));

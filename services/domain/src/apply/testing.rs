@@ -1,5 +1,5 @@
 //! A small world for tests: two nodes, a routed vSwitch 10.0.0.0/24, and short ways to say
-//! commands.
+//! commands. The world is at the newest cluster version, unless a test asks for an older one.
 
 pub(crate) mod jobs;
 
@@ -12,6 +12,7 @@ use crate::invariant;
 use crate::ledger::Applied;
 use crate::outcome::{Answer, Outcome, Refusal};
 use crate::row::{AddressState, Allocation, Announce, BgpPeer, Outside, Policy};
+use crate::version::{ClusterVersion, supported_versions};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -27,6 +28,11 @@ pub(crate) struct World {
     pub(crate) vswitch: VSwitchId,
     /// worker-1 and worker-2.
     pub(crate) nodes: [NodeId; 2],
+}
+
+/// The cluster version that a cluster of this release runs at.
+pub(crate) fn newest() -> ClusterVersion {
+    supported_versions().highest
 }
 
 pub(crate) fn name<T>(text: &str, make: fn(&str) -> Result<T, Error>) -> T {
@@ -140,7 +146,13 @@ pub(crate) fn register_node(text: &str, identity: &str) -> RegisterNode {
 // === impl World ===
 
 impl World {
+    /// A world at the newest cluster version.
     pub(crate) fn new() -> Self {
+        Self::at(newest())
+    }
+
+    /// A world of a cluster that was founded at this version, for the test of an old rule.
+    pub(crate) fn at(version: ClusterVersion) -> Self {
         let mut world = Self {
             ledger: Ledger::new(name("test", ClusterId::new)),
             now_ms: 1_000,
@@ -149,6 +161,7 @@ impl World {
             vswitch: VSwitchId(0),
             nodes: [NodeId(0); 2],
         };
+        world.raise(version);
         world.vswitch = world.vswitch(create_vswitch("vsw-a", subnet("10.0.0.0/24", None), None));
         world.nodes = [1, 2].map(|n| {
             let node = register_node(&format!("worker-{n}"), &format!("i-{n}"));
@@ -291,9 +304,11 @@ impl World {
         self.done(Command::SetVSwitch(set_vswitch(Some(announced(announce)))));
     }
 
-    /// The cluster version rises.
-    pub(crate) fn raise(&mut self, to: crate::version::ClusterVersion) {
-        self.done(Command::SetClusterVersion(SetClusterVersion { to }));
+    /// Raises the cluster version, unless the world has already reached `to`.
+    pub(crate) fn raise(&mut self, to: ClusterVersion) {
+        if to > self.ledger.version() {
+            self.done(Command::SetClusterVersion(SetClusterVersion { to }));
+        }
     }
 
     /// The session of a node's agent, opened or gone on with; it has fenced what it was told of at

@@ -474,7 +474,6 @@ fn a2() {
 #[test]
 fn a2_while_a_recovery_is_open() {
     let mut world = world();
-    world.raise(crate::version::V2);
     let bind = world.add("late", "10.0.0.30");
     let before = world.ledger.clone();
     world.bind(bind);

@@ -6,13 +6,11 @@ use crate::row::{
     AllocationType, ClaimTemplate, LabelOperator, LabelRequirement, LabelSelector, Overflow,
     PodNetworkingSpec, PodSelector, Policy,
 };
-use crate::version::V4;
 use std::collections::BTreeSet;
 
 /// worker-1 keeps two sets warm, and its agent has these.
 fn lent(addresses: &[&str]) -> World {
     let mut world = World::new();
-    world.raise(V4);
     world.warm_target(2);
     world.lend(addresses);
     world

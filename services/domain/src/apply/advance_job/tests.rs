@@ -4,6 +4,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
+use crate::version::V9;
 
 fn phase(cloud: &Cloudy, at: &str) -> Phase {
     Phase::of(cloud.world.state(at).as_ref())
@@ -200,10 +201,10 @@ fn families_come_in_pairs() {
     assert_eq!(phase(&cloud, "10.1.0.7"), Phase::Free);
 }
 
-/// Promise: a node that is dead takes its ENIs with it: what is on them is free when they are gone, and has rested.
+/// Promise: before cluster version 10, a node that is dead takes its ENIs with it: what is on them is free when they are gone, and has rested.
 #[test]
 fn a_dead_node_leaves_nothing() {
-    let mut cloud = Cloudy::new();
+    let mut cloud = Cloudy::at(V9);
     let eni = cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
     cloud.bind("a", "10.1.0.5");
     let planned = cloud.begin(cloud.create(&["10.1.0.7"]));
@@ -270,7 +271,6 @@ fn a_restore_forgets_jobs() {
 #[test]
 fn a_claim_is_lost_and_found() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(crate::version::V4);
     let eni = cloud.in_use(&["10.1.0.5"]);
     cloud.world.vswitch = cloud.vswitch;
     let claim = cloud.world.claim("10.1.0.6", Policy::Never);

@@ -49,7 +49,6 @@ fn a_special_range_is_closed_for_good() {
     ] {
         for is_limited_first in [false, true] {
             let mut world = World::new();
-            world.raise(V11);
             if is_limited_first {
                 limit(&mut world, "vsw-a");
             }
@@ -65,7 +64,6 @@ fn a_special_range_is_closed_for_good() {
 fn a_rule_closes_its_new_vswitch() {
     for (is_limited, expected) in [(false, &["vsw-a"][..]), (true, &["vsw-a", "office"])] {
         let mut world = World::new();
-        world.raise(V11);
         if is_limited {
             limit(&mut world, "vsw-a");
         }
@@ -87,11 +85,13 @@ fn a_rule_closes_its_new_vswitch() {
 /// Promise: what an administrator has set stays, and needs version 11.
 #[test]
 fn the_setting_wins() {
-    let mut world = World::new();
-    world.raise(V10);
+    let mut world = World::at(V10);
     let early = world.refused(note("vsw-a", Note::AutoAssign(false)));
-    assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    world.raise(V11);
+    assert!(
+        matches!(early, Refusal::VersionTooLow { needed: V11, .. }),
+        "{early}"
+    );
+    world.raise(newest());
     create(&mut world, "10.1.0.0/28", announced(Announce::Link));
     world.done(note("office", Note::AutoAssign(true)));
     world.done(note("vsw-a", Note::AutoAssign(false)));
@@ -106,8 +106,7 @@ fn an_upgrade_stores_the_guess() {
     for own in ways {
         for other in ways {
             for cidr in ["10.1.0.0/16", "10.1.0.0/24", "10.1.0.0/28"] {
-                let mut world = World::new();
-                world.raise(V10);
+                let mut world = World::at(V10);
                 world.announce(own);
                 create(&mut world, cidr, announced(other));
                 let before = open(&world);

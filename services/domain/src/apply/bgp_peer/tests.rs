@@ -5,20 +5,10 @@ use crate::id::*;
 use crate::ledger::Chunk;
 use crate::outcome::Refusal;
 use crate::row::{BgpPeer, Community, NodeNames, Password};
-use crate::version::V7;
+use crate::version::{V6, V7};
 use crate::{Ledger, invariant};
 
 const SECRET: &str = "correct horse";
-
-fn world() -> World {
-    let mut world = World::new();
-    assert!(matches!(
-        world.refused(set_peer(tor())),
-        Refusal::VersionTooLow { .. }
-    ));
-    world.raise(V7);
-    world
-}
 
 fn tor() -> BgpPeer {
     bgp_peer("tor", "192.0.2.1")
@@ -34,7 +24,7 @@ fn with_password(text: &str) -> Command {
 /// Promise (H2, H3): snapshots have the password. The history, its hashes and `Debug` do not, and the history still replays.
 #[test]
 fn a_password_stays_out_of_the_history() {
-    let [mut world, mut other] = [world(), world()];
+    let [mut world, mut other] = [World::new(), World::new()];
     world.propose(proposal(with_password(SECRET), "r1"));
     other.propose(proposal(with_password("another"), "r1"));
     assert_eq!(world.ledger.digest(), other.ledger.digest());
@@ -77,7 +67,7 @@ fn a_password_stays_out_of_the_history() {
 /// Promise: a repeat takes no revision, a new password does, and a peer is deleted once.
 #[test]
 fn only_changes_are_recorded() {
-    let mut world = world();
+    let mut world = World::new();
     let since = |world: &World| {
         world
             .ledger
@@ -99,7 +89,7 @@ fn only_changes_are_recorded() {
 /// Promise: a peer with which no session could work is refused by the field's name.
 #[test]
 fn bad_peers_are_refused() {
-    let mut world = world();
+    let mut world = World::new();
     let mut refuses = |expected: &str, change: fn(&mut BgpPeer)| {
         let mut peer = tor();
         change(&mut peer);
@@ -122,7 +112,7 @@ fn bad_peers_are_refused() {
 /// Promise (A19): two peers share an address and a port only for different nodes.
 #[test]
 fn a_node_has_one_session_with_a_router() {
-    let mut world = world();
+    let mut world = World::new();
     let on = |peer: &str, node: &str| BgpPeer {
         nodes: Some(NodeNames {
             names: vec![name(node, NodeName::new)],
@@ -156,4 +146,14 @@ fn communities_are_parsed() {
         let printed = text.parse::<Community>().ok().map(|one| one.to_string());
         assert_eq!(printed.as_deref(), expected);
     }
+}
+
+/// Promise: a peer needs cluster version 7.
+#[test]
+fn an_older_cluster_has_no_peers() {
+    let early = World::at(V6).refused(set_peer(tor()));
+    assert!(
+        matches!(early, Refusal::VersionTooLow { needed: V7, .. }),
+        "{early}"
+    );
 }

@@ -86,7 +86,6 @@ fn another_boot_is_another_incarnation() {
 fn a_missing_boot_id_proves_no_reboot() {
     for (boot, is_taken_over) in [("", false), ("boot-0", true)] {
         let mut world = World::new();
-        world.raise(crate::version::V6);
         world.claim("10.0.0.5", Policy::Never);
         let mut holder = world.add_static("a", "10.0.0.5");
         holder.boot = name(boot, BootId::new);
@@ -153,10 +152,11 @@ fn only_the_same_place_is_superseded() {
 fn only_free_and_own_warm_addresses() {
     let mut world = World::new();
     world.bind(world.add("a", "10.0.0.5"));
+    let vswitch = world.vswitch;
     let stock = |node, address| {
         let (eni, addresses) = (None, vec![ip(address)]);
         Command::Stock(Stock {
-            vswitch: VSwitchId(1),
+            vswitch,
             node,
             eni,
             addresses,

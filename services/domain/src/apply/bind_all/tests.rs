@@ -3,14 +3,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Allocation, BOUND_AHEAD, Policy};
-use crate::version::V4;
 use std::sync::Arc;
-
-fn world() -> World {
-    let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
-    world
-}
 
 /// Interfaces eth0, net1 and so on of one sandbox, with these addresses. All but the first are bound ahead.
 fn interfaces(world: &World, container: &str, addresses: &[&str]) -> Vec<Bind> {
@@ -46,7 +39,7 @@ fn bound(world: &mut World, binds: Vec<Bind>) -> Vec<Arc<Allocation>> {
 /// Promise: every interface gets its address by one command, each in a generation of its own, and a repeat changes nothing.
 #[test]
 fn all_are_bound_at_once() {
-    let mut world = world();
+    let mut world = World::new();
     let binds = interfaces(&world, "a", &["10.0.0.5", "10.0.0.6", "10.0.0.7"]);
     let rows = bound(&mut world, binds.clone());
     let generations: Vec<u64> = rows.iter().map(|row| row.generation.0).collect();
@@ -68,7 +61,7 @@ fn all_are_bound_at_once() {
 fn one_that_is_refused_refuses_all() {
     let addresses = ["10.0.0.5", "10.0.0.6", "10.0.0.7", "10.0.0.8"];
     for refused in 0..addresses.len() {
-        let mut world = world();
+        let mut world = World::new();
         world.bind(world.add("other", addresses[refused]));
         let (before, chain) = (world.ledger.digest(), world.ledger.chain());
         let binds = interfaces(&world, "a", &addresses);
@@ -87,7 +80,7 @@ fn one_that_is_refused_refuses_all() {
 /// Promise: two interfaces never get one address, one claim, or a node's last room.
 #[test]
 fn they_count_together() {
-    let mut world = world();
+    let mut world = World::new();
     let refused = |world: &mut World, binds: Vec<Bind>| match world.refused(all(binds)) {
         Refusal::NotAll { key, why } => {
             assert_eq!(key.interface.as_str(), "net1");
@@ -119,7 +112,7 @@ fn they_count_together() {
 /// Promise: who asks later for an interface that was bound ahead finds it, whatever the parameters; from then on they are its own.
 #[test]
 fn what_was_bound_ahead_waits_for_whoever_asks() {
-    let mut world = world();
+    let mut world = World::new();
     let binds = interfaces(&world, "a", &["10.0.0.5", "10.0.0.6"]);
     let ahead = bound(&mut world, binds.clone()).remove(1);
     world.now_ms += 10;
@@ -147,7 +140,7 @@ fn what_was_bound_ahead_waits_for_whoever_asks() {
 /// Promise: what nobody has asked for ends with the DEL of what somebody did; what was asked for (the control) waits for its own.
 #[test]
 fn what_nobody_asked_for_does_not_leak() {
-    let mut world = world();
+    let mut world = World::new();
     let binds = interfaces(&world, "a", &["10.0.0.5", "10.0.0.6", "10.0.0.7"]);
     bound(&mut world, binds.clone());
     let others = interfaces(&world, "b", &["10.0.0.15", "10.0.0.16"]);
@@ -172,7 +165,7 @@ fn what_nobody_asked_for_does_not_leak() {
 /// Promise: a newer sandbox of the pod that wants fewer interfaces leaves none of the older one's behind.
 #[test]
 fn a_newer_sandbox_ends_what_was_bound_ahead() {
-    let mut world = world();
+    let mut world = World::new();
     let binds = interfaces(&world, "a", &["10.0.0.5", "10.0.0.6"]);
     bound(&mut world, binds.clone());
     world.now_ms += 10;
@@ -185,7 +178,7 @@ fn a_newer_sandbox_ends_what_was_bound_ahead() {
 /// Promise: a list that is no pod's interfaces is refused as a whole, with the reason.
 #[test]
 fn a_list_that_makes_no_sense() {
-    let mut world = world();
+    let mut world = World::new();
     let many: Vec<String> = (1..=17).map(|n| format!("10.0.0.{n}")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let many = interfaces(&world, "a", &many);

@@ -4,7 +4,8 @@ use crate::apply::testing::*;
 use crate::command::{Command, Recover};
 use crate::id::*;
 use crate::outcome::Refusal;
-use crate::row::{ClaimState, Policy, RecoveryKind, StrayCause};
+use crate::row::{ClaimState, Phase, Policy, RecoveryKind, StrayCause};
+use crate::version::{ClusterVersion, V4};
 
 fn live(container: &str, address: &str) -> Live {
     Live {
@@ -24,9 +25,12 @@ fn live(container: &str, address: &str) -> Live {
 
 /// A world right after a restore: worker-1 and worker-2 owe reports.
 fn restored(before: impl FnOnce(&mut World)) -> World {
-    let mut world = World::new();
+    restored_at(newest(), before)
+}
+
+fn restored_at(version: ClusterVersion, before: impl FnOnce(&mut World)) -> World {
+    let mut world = World::at(version);
     before(&mut world);
-    world.raise(crate::version::V2);
     world.done(Command::Recover(Recover {
         cluster: name("other", ClusterId::new),
         kind: RecoveryKind::Restored,
@@ -104,12 +108,6 @@ fn a_node_speaks_for_itself() {
         (0, 1, 0)
     );
     assert!(world.ledger.allocation(&key("new")).is_some());
-    // Bound ones that nobody names stay: their end needs what every end needs.
-    let mut world = restored(|world| {
-        world.bind(world.add("unnamed", "10.0.0.5"));
-    });
-    confirm(&mut world, 0, vec![]);
-    assert!(world.ledger.allocation(&key("unnamed")).is_some());
 }
 
 /// Promise (A3): a claim's own pod has it back; any other keeps the claim from its pod until it is gone, and has no right.
@@ -127,6 +125,7 @@ fn a_claim_goes_to_its_own_pod() {
         confirm(&mut world, 1, vec![own("w", "10.0.0.9")]),
         (1, 0, 1)
     );
+    confirm(&mut world, 0, vec![]);
     let claim = world
         .ledger
         .claim_named(&claim_name("web-0"))
@@ -202,19 +201,14 @@ fn what_does_not_fit_is_a_stray() {
             vec![StrayCause::UsedTwice]
         )
     );
-    // Two strays use it: it rests when the second is gone.
-    for (container, node, quarantined) in [("pair", 0, true), ("two", 1, false)] {
+    // Two strays use it: it goes to the one that stays, and rests when that one is gone too.
+    for (container, node, phase) in [("pair", 0, Phase::Bound), ("two", 1, Phase::Cooling)] {
         let del = crate::command::Release {
             node: world.nodes[node],
             ..world.del(container)
         };
         assert!(world.release(del));
-        let state = world.state("10.0.0.51");
-        assert_eq!(
-            matches!(state, Some(AddressState::Quarantined { .. })),
-            quarantined,
-            "{state:?}"
-        );
+        assert_eq!(world.ledger.phase(ip("10.0.0.51")), phase);
     }
     // A vSwitch that is made where a stray lives does not give its address out.
     world.vswitch(create_vswitch(
@@ -361,10 +355,10 @@ fn what_was_bound_waits_as_well() {
             world.bind(world.add_static("a", "10.0.0.9"));
         });
         let bind = ask(&world);
-        for node in 0..2 {
+        for (node, running) in [(0, vec![live("a", "10.0.0.9")]), (1, vec![])] {
             let refused = world.refused(Command::Bind(bind.clone()));
             assert!(matches!(refused, Refusal::Recovering { .. }), "{refused:?}");
-            confirm(&mut world, node, vec![]);
+            confirm(&mut world, node, running);
         }
         let Outcome::Bound { allocation, .. } = world.done(Command::Bind(bind)) else {
             panic!("it is bound");
@@ -383,7 +377,10 @@ fn a_retried_add_is_not_told_anothers_address() {
     let retried = world.add("a", "10.0.0.9");
     let mut other = live("x", "10.0.0.9");
     other.boot = name("boot-9", BootId::new);
-    assert_eq!(confirm(&mut world, 0, vec![]), (0, 0, 1));
+    assert_eq!(
+        confirm(&mut world, 0, vec![live("a", "10.0.0.9")]),
+        (0, 0, 1)
+    );
     assert_eq!(confirm(&mut world, 1, vec![other]), (0, 1, 0));
     let refused = world.refused(Command::Bind(retried.clone()));
     assert!(
@@ -449,7 +446,6 @@ fn a_last_user_on_another_node_settles() {
             world.claim("10.0.0.9", Policy::Never);
             world.bind(world.add_static("a", "10.0.0.9"));
         });
-        world.raise(crate::version::V5);
         world.now_ms += 1_000;
         if is_leaving {
             world.release(left(&world));
@@ -475,7 +471,6 @@ fn a_last_user_on_another_node_settles() {
         world.claim("10.0.0.9", Policy::Never);
         world.bind(world.add_static("a", "10.0.0.9"));
     });
-    world.raise(crate::version::V5);
     world.release(left(&world));
     confirm(&mut world, 1, vec![live("later", "10.0.0.9")]);
     world.done(Command::RemoveNode(crate::command::RemoveNode {
@@ -494,15 +489,16 @@ fn a_last_user_on_another_node_settles() {
 #[test]
 fn what_a_node_does_not_report_has_ended() {
     for (version, word, ends) in [
-        (crate::version::V4, Word::Report, false),
-        (crate::version::V5, Word::Report, true),
-        (crate::version::V5, Word::Admin, false),
+        (V4, Word::Report, false),
+        (V5, Word::Report, true),
+        (newest(), Word::Report, true),
+        (newest(), Word::Admin, false),
     ] {
-        let mut world = restored(|world| {
+        let mut world = restored_at(version, |world| {
             world.bind(world.add("lives", "10.0.0.5"));
             world.bind(world.add("gone", "10.0.0.6"));
         });
-        world.raise(version);
+
         confirm(&mut world, 1, vec![]);
         assert!(world.ledger.allocation(&key("gone")).is_some());
         let lives = match word {
@@ -539,7 +535,6 @@ fn a_restored_reservation_ends_around_a_pod() {
         until_wall_ms: Some(1),
     };
     let mut world = restored(|_| {});
-    world.raise(crate::version::V5);
     let name = world
         .ledger
         .vswitch_containing(range.first)
@@ -558,8 +553,8 @@ fn a_restored_reservation_ends_around_a_pod() {
     world.done(note(Note::Lapse(1)));
     world.refused(Command::Bind(world.add("b", "10.0.0.70")));
     assert_eq!(
-        world.ledger.phase(range.first),
-        crate::row::Phase::Quarantined
+        world.ledger.holder(range.first).map(|row| &*row.key),
+        Some(&key("a"))
     );
     // Negative control: its neighbour is free.
     world.bind(world.add("b", "10.0.0.71"));

@@ -122,6 +122,7 @@ mod tests {
     use crate::id::PodUid;
     use crate::invariant;
     use crate::row::Policy;
+    use crate::version::V4;
 
     fn keep(world: &World, address: &str) -> Command {
         Command::CreateClaim(CreateClaim {
@@ -138,7 +139,6 @@ mod tests {
     #[test]
     fn a_pod_keeps_the_address_that_it_has() {
         let mut world = World::new();
-        world.raise(V5);
         let before = world.bind(world.add("c1", "10.0.0.10"));
         world.bind(world.add("c2", "10.0.0.11"));
         let refused = world.refused(keep(&world, "10.0.0.11")).to_string();
@@ -163,7 +163,7 @@ mod tests {
     /// Promise: below the version that all members know it from, it is refused as it was.
     #[test]
     fn an_older_cluster_refuses_it() {
-        let mut world = World::new();
+        let mut world = World::at(V4);
         world.bind(world.add("c1", "10.0.0.10"));
         let refused = world.refused(keep(&world, "10.0.0.10"));
         assert!(matches!(refused, Refusal::AddressInUse { .. }), "{refused}");
@@ -174,7 +174,6 @@ mod tests {
     #[test]
     fn its_agent_has_to_hear_of_it() {
         let mut world = World::new();
-        world.raise(V5);
         let mut vswitch = create_vswitch("lease", subnet("10.0.1.0/24", None), None);
         vswitch.lease = true;
         world.vswitch = world.vswitch(vswitch);

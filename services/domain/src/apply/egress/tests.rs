@@ -4,7 +4,7 @@ use crate::id::*;
 use crate::lending::{Pods, pods_needing_leader};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::*;
-use crate::version::{V10, V11, V12};
+use crate::version::{ClusterVersion, V10, V11};
 
 const ADDRESS: &str = "10.0.0.130";
 
@@ -44,8 +44,11 @@ fn range(first: u16, last: u16) -> PortRange {
 
 impl Site {
     fn new() -> Self {
-        let mut world = World::new();
-        world.raise(V11);
+        Self::at(newest())
+    }
+
+    fn at(version: ClusterVersion) -> Self {
+        let mut world = World::at(version);
         world.announce(Announce::Link);
         let Outcome::Claim { id, .. } = world.done(create(&world)) else {
             panic!("no claim")
@@ -64,16 +67,9 @@ impl Site {
         self.world.done(self.command(change));
     }
 
+    /// Asks for all ports of the claim as one block.
     fn is_granted(&mut self, node: NodeId) -> bool {
-        let grant = self.command(EgressChange::Grant(node));
-        self.world.apply(grant).result.is_ok()
-    }
-
-    /// Creates a site at the cluster version from which a node can have several blocks.
-    fn with_many_blocks() -> Self {
-        let mut site = Self::new();
-        site.world.raise(V12);
-        site
+        self.is_added(node, range(1_024, 65_535))
     }
 
     fn is_added(&mut self, node: NodeId, ports: PortRange) -> bool {
@@ -125,15 +121,16 @@ fn a_block_waits_for_its_holders_word() {
     assert!(site.is_granted(two), "control");
 }
 
-/// Promise: blocks of another size never overlap those that are still held.
+/// Promise: before cluster version 12, the ledger chooses the blocks. Those of another size never
+/// overlap those that are still held.
 #[test]
 fn smaller_blocks_avoid_the_old_ones() {
-    let mut site = Site::new();
+    let mut site = Site::at(V11);
     let [one, two] = site.world.nodes;
     site.done(spec(2_016));
-    assert!(site.is_granted(one));
+    site.done(EgressChange::Grant(one));
     site.done(spec(1_000));
-    assert!(site.is_granted(two));
+    site.done(EgressChange::Grant(two));
     let blocks = &site.egress().expect("a claim").blocks;
     let ports = Vec::from_iter(blocks.iter().map(|block| block.ports.to_string()));
     assert_eq!(ports, ["1024-3039", "4024-5023"]);
@@ -212,11 +209,13 @@ fn the_claim_is_no_pods() {
 /// Promise: the claim needs cluster version 11 and an announced vSwitch.
 #[test]
 fn a_claim_that_cannot_work_is_refused() {
-    let mut world = World::new();
-    world.raise(V10);
+    let mut world = World::at(V10);
     let refusal = world.refused(create(&world));
-    assert!(matches!(refusal, Refusal::VersionTooLow { .. }));
-    world.raise(V11);
+    assert!(matches!(
+        refusal,
+        Refusal::VersionTooLow { needed: V11, .. }
+    ));
+    world.raise(newest());
     let refusal = world.refused(create(&world)).to_string();
     assert!(
         refusal.contains("announce: link") || refusal.contains("NAT gateway"),
@@ -228,7 +227,7 @@ fn a_claim_that_cannot_work_is_refused() {
 /// confirmed that, and it has cooled. A report from before the draining takes nothing.
 #[test]
 fn a_block_drains_before_it_goes_back() {
-    let mut site = Site::with_many_blocks();
+    let mut site = Site::new();
     let [node, other] = site.world.nodes;
     assert!(site.is_added(node, range(1_024, 3_039)));
     let ports = range(2_032, 3_039);
@@ -253,7 +252,7 @@ fn a_block_drains_before_it_goes_back() {
 /// Promise: a node never drains its last block, and no split leaves a block of fewer than 32 ports.
 #[test]
 fn a_node_keeps_some_ports() {
-    let mut site = Site::with_many_blocks();
+    let mut site = Site::new();
     let [node, _] = site.world.nodes;
     let ports = range(1_024, 3_039);
     assert!(site.is_added(node, ports));
@@ -271,7 +270,7 @@ fn a_node_keeps_some_ports() {
 /// cluster version 12 it stores the whole claim (control).
 #[test]
 fn an_event_stores_only_the_block_that_changed() {
-    let mut site = Site::new();
+    let mut site = Site::at(V11);
     let [node, _] = site.world.nodes;
     site.done(spec(32));
     let changes = |site: &mut Site, change| {
@@ -285,7 +284,7 @@ fn an_event_stores_only_the_block_that_changed() {
     };
     let first = changes(&mut site, EgressChange::Grant(node));
     assert!(matches!(first[..], [Change::Claim { .. }]));
-    site.world.raise(V12);
+    site.world.raise(newest());
     for first in (2_000..6_000).step_by(100) {
         let ports = range(first, first + 31);
         let stored = changes(&mut site, EgressChange::Add { node, ports });
@@ -300,7 +299,7 @@ fn an_event_stores_only_the_block_that_changed() {
 /// Promise: after a restore, a node's report takes only the reported ports from another node's block.
 #[test]
 fn a_recovery_adopts_parts_of_blocks() {
-    let mut site = Site::with_many_blocks();
+    let mut site = Site::new();
     let [node, other] = site.world.nodes;
     assert!(site.is_added(other, range(1_024, 3_039)));
     site.world.done(Command::Recover(Recover {

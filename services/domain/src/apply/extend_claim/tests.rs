@@ -2,7 +2,6 @@ use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::ClaimId;
 use crate::row::{ClaimState, Policy};
-use crate::version::V4;
 
 const TTL: Policy = Policy::Ttl { ttl_ms: 10_000 };
 
@@ -25,7 +24,6 @@ fn ends_at(world: &World, claim: ClaimId) -> Option<u64> {
 #[test]
 fn a_claim_lasts_longer() {
     let mut world = World::new();
-    world.raise(V4);
     let claim = world.claim("10.0.0.9", TTL);
     world.done(extend(claim, None, Some(50_000)));
     assert_eq!(

@@ -45,11 +45,13 @@ fn remove_with(world: &mut World, node: NodeId, certificate: Certificate) {
 /// Promise: a revocation needs version 6, covers what it names, outlives a snapshot, and is taken back alone.
 #[test]
 fn a_revocation_covers_what_it_names() {
-    let mut world = World::new();
-    world.raise(V5);
+    let mut world = World::at(V5);
     let early = world.refused(set("admin/bob", "", true));
-    assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    world.raise(V6);
+    assert!(
+        matches!(early, Refusal::VersionTooLow { needed: V6, .. }),
+        "{early}"
+    );
+    world.raise(newest());
     let both = |ledger: &Ledger, identity| {
         ["A1", "B2"].map(|serial| is_revoked(ledger, identity, &certificate(serial, 5)))
     };
@@ -70,7 +72,6 @@ fn a_revocation_covers_what_it_names() {
 #[test]
 fn a_removal_revokes_the_nodes_certificates() {
     let mut world = World::new();
-    world.raise(V6);
     let [first, second] = world.nodes;
     let revoked = |world: &World| {
         let all = [("1", 4_000), ("2", 5_000), ("3", 6_000)];

@@ -13,8 +13,7 @@ const SECOND: &str = "10.1.0.6";
 
 /// An ENI whose two addresses cool.
 fn cooling(version: ClusterVersion) -> Cloudy {
-    let mut cloud = Cloudy::new();
-    cloud.world.raise(version);
+    let mut cloud = Cloudy::at(version);
     cloud.in_use(&[PRIMARY, SECOND]);
     for (pod, address) in [("a", PRIMARY), ("b", SECOND)] {
         cloud.bind(pod, address);
@@ -61,7 +60,7 @@ fn upgraded(old: &Ledger) -> Ledger {
     assert_ne!(invariant::check_all(&ledger), []);
     apply(
         &mut ledger,
-        Command::SetClusterVersion(SetClusterVersion { to: V10 }),
+        Command::SetClusterVersion(SetClusterVersion { to: newest() }),
     );
     ledger
 }
@@ -77,8 +76,10 @@ fn repair_all(ledger: &mut Ledger) {
 #[test]
 fn nothing_on_an_eni_is_forgotten() {
     for command in [delete(), exclude(PRIMARY), exclude(SECOND)] {
-        let said = cooling(V10).world.refused(command.clone()).to_string();
-        assert!(said.contains("ENI eni-1 still"), "{said}");
+        for version in [V10, newest()] {
+            let said = cooling(version).world.refused(command.clone()).to_string();
+            assert!(said.contains("ENI eni-1 still"), "{said}");
+        }
         apply(&mut cooling(V9).world.ledger, command);
     }
 }
@@ -102,8 +103,7 @@ fn an_eni_without_its_vswitch_is_repaired() {
 /// Promise: an address that a pod or claim lists, but that counts as free, goes to nobody else, and the repair gives it back.
 #[test]
 fn a_listed_address_is_protected() {
-    let mut world = World::new();
-    world.raise(V9);
+    let mut world = World::at(V9);
     world.bind(world.add("a", "10.0.0.5"));
     world.claim("10.0.0.9", Policy::Never);
     for address in ["10.0.0.5", "10.0.0.9"] {
@@ -121,7 +121,6 @@ fn a_listed_address_is_protected() {
 #[test]
 fn a_contradicting_job_ends() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(V10);
     let eni = cloud.in_use(&[PRIMARY, SECOND]);
     let id = cloud.begin(Plan::Unassign {
         eni,

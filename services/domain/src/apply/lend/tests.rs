@@ -4,13 +4,11 @@ use crate::id::*;
 use crate::invariant;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Allocation, Policy};
-use crate::version::V4;
 use std::sync::Arc;
 
 /// worker-1's agent has 10.0.0.5 and 10.0.0.6.
 fn world() -> (World, SessionEpoch) {
     let mut world = World::new();
-    world.raise(V4);
     let session = world.lend(&["10.0.0.5", "10.0.0.6"]);
     (world, session)
 }

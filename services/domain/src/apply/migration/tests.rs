@@ -6,7 +6,7 @@ use crate::id::*;
 use crate::invariant;
 use crate::outcome::Refusal;
 use crate::row::{Allocation, Announce, ClaimState, Policy};
-use crate::version::{V5, V6, V7};
+use crate::version::V5;
 use std::sync::Arc;
 
 const ADDRESS: &str = "10.0.0.7";
@@ -42,7 +42,6 @@ fn join(world: &World, pod: &str, source: &Allocation) -> Bind {
 
 fn running() -> (World, Arc<Allocation>) {
     let mut world = World::new();
-    world.raise(V6);
     let source = world.bind(start(&world, "source", 0));
     (world, source)
 }
@@ -170,8 +169,7 @@ fn the_next_instance_waits_for_both_links() {
 /// Promise: no replica of an older release meets a virtual machine's claim.
 #[test]
 fn older_clusters_refuse() {
-    let mut world = World::new();
-    world.raise(V5);
+    let mut world = World::at(V5);
     let refusal = world.refused(Command::Bind(start(&world, "source", 0)));
     assert!(
         matches!(refusal, Refusal::VersionTooLow { .. }),
@@ -201,7 +199,6 @@ fn half_a_pair_is_found() {
 #[test]
 fn a_switch_is_a_handover() {
     let (mut world, source) = running();
-    world.raise(V7);
     world.announce(Announce::Bgp);
     let target = world.bind(join(&world, "target", &source));
     for (to, expected) in [(&source, 0), (&target, 1), (&target, 1), (&source, 2)] {

@@ -3,14 +3,12 @@ use crate::command::*;
 use crate::id::SecurityGroup;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, ClaimState, Policy};
-use crate::version::V4;
 
 /// Promise: a claim without a holder gets an address of the other vSwitch, and its old one rests; while a pod has it, or the new address is
 /// somebody's, nothing changes.
 #[test]
 fn a_claim_gets_another_address() {
     let mut world = World::new();
-    world.raise(V4);
     let other = world.vswitch(create_vswitch("vsw-b", subnet("10.0.1.0/24", None), None));
     let claim = world.claim("10.0.0.9", Policy::Never);
     let to = |address: &str| {
@@ -51,7 +49,6 @@ fn a_claim_gets_another_address() {
 #[test]
 fn a_claim_follows_its_pod_elsewhere() {
     let mut world = World::new();
-    world.raise(V4);
     let other = world.vswitch(create_vswitch("vsw-b", subnet("10.0.1.0/24", None), None));
     let claim = world.claim("10.0.0.9", Policy::Never);
     let mut bind = world.add_static("c2", "10.0.1.9");
@@ -90,7 +87,6 @@ fn a_claim_follows_its_pod_elsewhere() {
 #[test]
 fn security_groups_are_of_enis() {
     let mut world = World::new();
-    world.raise(V4);
     let of_a_cloud = CreateVSwitch {
         kind: crate::address::NetworkKind::Vpc,
         ..create_vswitch("cloud", subnet("10.0.1.0/24", None), None)

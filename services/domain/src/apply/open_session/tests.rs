@@ -5,12 +5,11 @@ use crate::invariant;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, ClaimState, Policy, Session};
-use crate::version::{V4, V5, V11};
+use crate::version::{V10, V11};
 
-/// At cluster version 4, with the vSwitch's fencing.
+/// A world whose vSwitch has the fencing mode `lease`, or else `manual`.
 fn world(lease: bool) -> World {
     let mut world = World::new();
-    world.raise(V4);
     set_lease(&mut world, lease);
     world
 }
@@ -253,7 +252,6 @@ fn a_fence_outlives_a_session() {
 #[test]
 fn a_later_boot_is_not_fenced() {
     let mut world = world(true);
-    world.raise(V5);
     world.claim("10.0.0.9", Policy::Never);
     let epoch = world.open(world.nodes[0], "boot-1", Revision(0));
     let mut rebooted = world.add_static("a", "10.0.0.9");
@@ -431,8 +429,11 @@ fn ask_long_lease(world: &World) -> Command {
 fn a_long_lease_lasts_until_the_next_agent_fences() {
     let (mut world, _) = fenced(true);
     let node = world.nodes[0];
-    world.refused(ask_long_lease(&world));
-    world.raise(V11);
+    let early = World::at(V10).refused(ask_long_lease(&world));
+    assert!(
+        matches!(early, Refusal::VersionTooLow { needed: V11, .. }),
+        "{early}"
+    );
     let earlier = world.ledger.revision();
     world.done(ask_long_lease(&world));
     for said in [Revision(0), earlier] {
@@ -447,7 +448,6 @@ fn a_long_lease_lasts_until_the_next_agent_fences() {
 #[test]
 fn a_refused_boot_stays_refused() {
     let (mut world, _) = fenced(false);
-    world.raise(V11);
     let node = world.nodes[0];
     let boot = name("clone", BootId::new);
     world.done(Command::RefuseBoot(RefuseBoot {

@@ -4,7 +4,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::{Announce, NodeEndpoint, Outside};
-use crate::version::{V6, V7, V8};
+use crate::version::{V6, V7, V8, V10};
 use crate::{Ledger, lending};
 
 fn office(outside: Outside) -> CreateVSwitch {
@@ -31,15 +31,17 @@ fn set_endpoint(world: &mut World, address: &str) {
 /// Promise: settings need version 7, come with the vSwitch in one revision, and outlive other changes and a snapshot.
 #[test]
 fn settings_are_stored() {
-    let mut world = World::new();
-    world.raise(V6);
+    let mut world = World::at(V6);
     let outside = Outside {
         masquerade: Some(true),
         ..announced(Announce::Link)
     };
     let early = world.refused(Command::CreateVSwitch(office(outside.clone())));
-    assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    world.raise(V7);
+    assert!(
+        matches!(early, Refusal::VersionTooLow { needed: V7, .. }),
+        "{early}"
+    );
+    world.raise(newest());
     let id = world.vswitch(office(outside.clone()));
     assert_eq!(world.ledger.revision().0, id.0);
     world.announce(Announce::Bgp);
@@ -56,7 +58,6 @@ fn settings_are_stored() {
 #[test]
 fn useless_settings_are_refused() {
     let mut world = World::new();
-    world.raise(V7);
     let (none, interface) = (Outside::default, InterfaceName::new("eth1").ok());
     let exempt = |cidr: &str| Outside {
         exempt: vec![cidr.parse().expect("a CIDR")],
@@ -105,7 +106,6 @@ fn useless_settings_are_refused() {
 #[test]
 fn hosts_must_be_excluded() {
     let mut world = World::new();
-    world.raise(V7);
     let mut create = office(announced(Announce::Link));
     set_endpoint(&mut world, "192.168.50.130");
     world.done(set_peer(bgp_peer("tor", "192.168.50.129")));
@@ -137,7 +137,8 @@ fn hosts_must_be_excluded() {
     )))));
 }
 
-/// Promise: an announced vSwitch is only for pods that name it, unless it is the pod network itself. Its lent addresses go back.
+/// Promise: before cluster version 11, an announced vSwitch is only for pods that name it, unless it is the pod network itself.
+/// Its lent addresses go back.
 #[test]
 fn announced_ranges_are_opt_in() {
     // Beside the older vsw-a, which is a /24.
@@ -150,8 +151,7 @@ fn announced_ranges_are_opt_in() {
         (Announce::Bgp, "10.1.0.0/16", Announce::None, [true, false]),
         (Announce::Link, "10.1.0.0/16", Announce::Bgp, [true, false]),
     ] {
-        let mut world = World::new();
-        world.raise(V7);
+        let mut world = World::at(V10);
         world.warm_target(1);
         world.lend(&["10.0.0.5"]);
         world.announce(own);
@@ -165,7 +165,7 @@ fn announced_ranges_are_opt_in() {
         });
         let all = || world.ledger.vswitches();
         assert!(
-            all().map(|row| row.is_opt_in(V7, all())).eq(expected),
+            all().map(|row| row.is_opt_in(V10, all())).eq(expected),
             "{own:?} beside {cidr} {other:?}"
         );
         assert_eq!(is_recalled(&world), expected[0]);
@@ -176,7 +176,6 @@ fn announced_ranges_are_opt_in() {
 #[test]
 fn an_announced_range_begins_no_zone() {
     let mut world = World::new();
-    world.raise(V7);
     world.node(RegisterNode {
         zone: name("default", Zone::new),
         joined: true,
@@ -201,7 +200,7 @@ fn with_routers(announce: Announce, routers: &str) -> Command {
 /// Promise: routers, a peer's vSwitches and a node's MACs stay out of the log until cluster version 8.
 #[test]
 fn later_settings_need_version_8() {
-    let mut world = World::new();
+    let mut world = World::at(V7);
     let mut peer = bgp_peer("tor", "192.168.50.1");
     peer.vswitches.extend(VSwitchName::new("office"));
     let endpoint = NodeEndpoint {
@@ -217,7 +216,6 @@ fn later_settings_need_version_8() {
         set_peer(peer),
         Command::SetNodeEndpoint(SetNodeEndpoint { node, endpoint }),
     ];
-    world.raise(V7);
     for command in commands.clone() {
         let early = world.refused(command);
         assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
@@ -232,7 +230,6 @@ fn later_settings_need_version_8() {
 #[test]
 fn unusable_routers_are_refused() {
     let mut world = World::new();
-    world.raise(V8);
     for (announce, routers, expected) in [
         (Announce::None, "192.168.50.1", "set announce"),
         (Announce::Link, "0.0.0.0", "cannot be a router"),

@@ -21,7 +21,6 @@ fn recover(cluster: &str) -> Recover {
 #[test]
 fn a_jump_is_part_of_the_history() {
     let mut world = World::new();
-    world.raise(V2);
     world.bind(world.add("a", "10.0.0.5"));
     world.done(Command::Recover(recover("other")));
     world.release(world.del("a"));
@@ -49,7 +48,6 @@ fn a_jump_is_part_of_the_history() {
 #[test]
 fn nothing_of_the_old_cluster_is_given_again() {
     let mut world = World::new();
-    world.raise(V2);
     let member = |cluster: &str| {
         Command::RegisterMember(RegisterMember {
             cluster: name(cluster, ClusterId::new),
@@ -75,7 +73,6 @@ fn nothing_of_the_old_cluster_is_given_again() {
 #[test]
 fn many_owe_a_report() {
     let mut world = World::new();
-    world.raise(V2);
     for n in 3..2_300 {
         let node = register_node(&format!("worker-{n}"), &format!("i-{n}"));
         let header = crate::command::Header {
@@ -105,7 +102,7 @@ fn without_nodes_nobody_is_waited_for() {
             unknown_nodes,
             ..recover("other")
         });
-        let raise = Command::SetClusterVersion(SetClusterVersion { to: V2 });
+        let raise = Command::SetClusterVersion(SetClusterVersion { to: newest() });
         ledger.apply(&header, vec![proposal(raise, "")]);
         ledger.apply(&header, vec![proposal(command, "")]);
         assert_eq!(ledger.is_recovering(), unknown_nodes);
@@ -128,8 +125,7 @@ fn without_nodes_nobody_is_waited_for() {
 #[test]
 fn former_ids_are_kept() {
     let formers = |version| {
-        let mut world = World::new();
-        world.raise(version);
+        let mut world = World::at(version);
         world.done(Command::Recover(recover("second")));
         world.done(Command::Recover(recover("third")));
         let row = world.ledger.recovery().expect("two");
@@ -137,6 +133,7 @@ fn former_ids_are_kept() {
             .map(ToString::to_string)
             .collect::<Vec<_>>()
     };
+    assert_eq!(formers(newest()), ["test", "second"]);
     assert_eq!(formers(V3), ["test", "second"]);
     assert_eq!(formers(V2), ["second"]);
 }

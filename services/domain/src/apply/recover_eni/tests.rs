@@ -5,16 +5,19 @@ use crate::id::*;
 use crate::invariant::steps_allowed;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, EniKind, EniState, NO_NODE, OnEni, Policy, RecoveryKind};
-use crate::version::{V8, V9, V10};
+use crate::version::{ClusterVersion, V8, V9};
 
 const PRIMARY: &str = "10.2.0.5";
 const PODS: &str = "10.2.0.6";
 const CLAIMS: &str = "10.2.0.7";
 
-/// A ledger of 0.5.0 after a restore. It has a claim, and a pod on `eni-1`, which has no row.
+/// A ledger after a restore. It has a claim, and a pod on `eni-1`, which has no row.
 fn restored() -> Cloudy {
-    let (mut cloud, pool) = Cloudy::pooled();
-    cloud.world.raise(V8);
+    restored_at(newest())
+}
+
+fn restored_at(version: ClusterVersion) -> Cloudy {
+    let (mut cloud, pool) = Cloudy::pooled_at(version);
     let [node, _] = [5, 6].map(|n| {
         cloud.world.node(RegisterNode {
             eni_slots: 2,
@@ -99,12 +102,12 @@ fn end_pod(cloud: &mut Cloudy) {
 /// repeat changes nothing. Below version 9 the command is refused.
 #[test]
 fn an_eni_comes_with_what_is_on_it() {
-    let mut cloud = restored();
+    let mut cloud = restored_at(V8);
     let early = cloud
         .world
         .refused(shown(&cloud, Some("worker-5"), &[PRIMARY]));
-    assert!(matches!(early, Refusal::VersionTooLow { .. }));
-    cloud.world.raise(V9);
+    assert!(matches!(early, Refusal::VersionTooLow { needed: V9, .. }));
+    cloud.world.raise(newest());
     recover(&mut cloud, Some("worker-5"), &[PRIMARY, PODS]);
     assert!(matches!(
         cloud.world.state(PRIMARY),
@@ -122,13 +125,13 @@ fn an_eni_comes_with_what_is_on_it() {
 #[test]
 fn what_an_older_release_left_is_repaired() {
     for exists in [true, false] {
-        let mut cloud = restored();
+        let mut cloud = restored_at(V8);
         end_pod(&mut cloud);
         assert!(matches!(
             cloud.world.state(PODS),
             Some(AddressState::Idle { .. })
         ));
-        cloud.world.raise(V9);
+        cloud.world.raise(newest());
         if exists {
             recover(&mut cloud, Some("worker-5"), &[PRIMARY, PODS]);
             cloud.world.now_ms += 3_600_000;
@@ -147,7 +150,6 @@ fn what_an_older_release_left_is_repaired() {
 #[test]
 fn an_eni_is_never_taken_from_a_pod() {
     let mut cloud = restored();
-    cloud.world.raise(V9);
     let all = [PRIMARY, PODS, CLAIMS];
     cloud.world.refused(shown(&cloud, Some("worker-6"), &all));
     assert_eq!(recover(&mut cloud, Some("worker-5"), &all), cloud.node);
@@ -161,7 +163,6 @@ fn an_eni_is_never_taken_from_a_pod() {
 #[test]
 fn a_detached_eni_is_kept_for_its_claims() {
     let mut cloud = restored();
-    cloud.world.raise(V9);
     cloud.world.done(Command::NoteForeign(NoteForeign {
         vswitch: cloud.vswitch,
         come: vec![ip(PRIMARY)],
@@ -196,8 +197,7 @@ fn a_detached_eni_is_kept_for_its_claims() {
 /// Promise: an adoption ends an assign of a claim's address that the ENI has, which could never succeed. The control: version 9 waits.
 #[test]
 fn an_adoption_ends_a_hopeless_assign() {
-    let mut cloud = restored();
-    cloud.world.raise(V9);
+    let mut cloud = restored_at(V9);
     cloud.node = NO_NODE;
     let create = cloud.begin(cloud.create(&["10.2.0.99"]));
     let eni = cloud.job(create).eni;
@@ -214,7 +214,7 @@ fn an_adoption_ends_a_hopeless_assign() {
     cloud.through(assign, [Report::Unknown]);
     let adoption = shown(&cloud, Some("worker-5"), &[PRIMARY, PODS, CLAIMS]);
     cloud.world.refused(adoption.clone());
-    cloud.world.raise(V10);
+    cloud.world.raise(newest());
     cloud.world.done(adoption);
     assert_eq!(cloud.world.ledger.jobs().count(), 0);
     assert!(matches!(

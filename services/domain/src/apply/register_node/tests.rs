@@ -5,7 +5,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::{V4, V5};
+use crate::version::{V3, V4};
 
 fn in_pool(pool: NodePoolId) -> RegisterNode {
     RegisterNode {
@@ -117,7 +117,7 @@ fn a_node_with_enis_stays_what_it_is() {
 /// it; before all members know claims on ENIs there is none.
 #[test]
 fn addresses_come_from_enis_alone() {
-    let (mut cloud, id) = Cloudy::pooled();
+    let (mut cloud, id) = Cloudy::pooled_at(V3);
     cloud.world.node(in_pool(id));
     cloud.in_use(&["10.2.0.5", "10.2.0.6"]);
     let eni = name("eni-1", EniId::new);
@@ -145,7 +145,7 @@ fn addresses_come_from_enis_alone() {
         .refused(Command::Bind(right.clone()))
         .to_string();
     assert!(said.contains("need cluster version 4 or later"), "{said}");
-    cloud.world.raise(V4);
+    cloud.world.raise(newest());
     for wrong in wrong {
         let address = wrong.addresses[0];
         let refusal = cloud.world.refused(Command::Bind(wrong));
@@ -158,12 +158,12 @@ fn addresses_come_from_enis_alone() {
 /// does every one below cluster version 5.
 #[test]
 fn a_node_finds_its_machine() {
-    let mut world = World::new();
+    let mut world = World::at(V4);
     let named = world.node(register_node("worker-5", "worker-5"));
     let found = || Command::RegisterNode(register_node("worker-5", "machine-1"));
     let stays = |said: Refusal| assert!(matches!(said, Refusal::AlreadyExists { .. }), "{said}");
     stays(world.refused(found()));
-    world.raise(V5);
+    world.raise(newest());
     assert_eq!(world.node(register_node("worker-5", "machine-1")), named);
     stays(world.refused(Command::RegisterNode(register_node(
         "worker-5",

@@ -4,7 +4,6 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, ClaimState, Policy};
-use crate::version::V4;
 
 /// Promise (A6): a DEL of an unknown sandbox succeeds, and a repeated one takes no revision.
 #[test]
@@ -268,7 +267,6 @@ fn a_del_of_another_node_frees_nothing() {
 #[test]
 fn what_somebody_else_answers_for_is_foreign() {
     let mut world = World::new();
-    world.raise(V4);
     let session = world.open(world.nodes[0], "boot-1", Revision(0)).0;
     world.bind(world.add("a", "10.0.0.5"));
     assert!(world.release(answered(&world, "a", "10.0.0.5", session)));
@@ -314,12 +312,11 @@ fn what_somebody_else_answers_for_is_foreign() {
 #[test]
 fn a_claim_begins_with_an_address_that_is_free() {
     let mut world = World::new();
-    world.raise(V4);
     let session = world.open(world.nodes[0], "boot-1", Revision(0)).0;
     let first = |world: &World, container: &str, address: &str| {
         let mut bind = world.add(container, address);
         bind.claim = BindClaim::New {
-            name: ClaimName::of_sandbox(&bind.key, &bind.pod, V4),
+            name: ClaimName::of_sandbox(&bind.key, &bind.pod, world.ledger.version()),
             policy: Policy::Never,
         };
         bind
@@ -341,7 +338,6 @@ fn a_claim_begins_with_an_address_that_is_free() {
 #[test]
 fn what_does_not_become_foreign() {
     let mut world = World::new();
-    world.raise(V4);
     let session = world.open(world.nodes[0], "boot-1", Revision(0)).0;
     world.claim("10.0.0.9", Policy::Never);
     world.bind(world.add_static("a", "10.0.0.9"));

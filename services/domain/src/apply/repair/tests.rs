@@ -7,12 +7,10 @@ use crate::invariant;
 use crate::outcome::Refusal;
 use crate::repair::{self, Finding};
 use crate::row::*;
-use crate::version::V2;
 use std::sync::Arc;
 
 fn world() -> World {
     let mut world = World::new();
-    world.raise(V2);
     world.bind(world.add("a", "10.0.0.5"));
     world.claim("10.0.0.9", Policy::Delete);
     world
@@ -114,6 +112,14 @@ fn addresses_for_nobody() {
 #[test]
 fn a_claim_without_its_pod() {
     let mut world = world();
+    assert_eq!(
+        repair::plan(&world.ledger, &|_| true, 100),
+        [],
+        "it waits for its first pod"
+    );
+    world.bind(world.add_static("first", "10.0.0.9"));
+    world.release(world.del("first"));
+    world.now_ms += crate::apply::SETTLE_MS;
     assert_eq!(plan(&world), [], "nobody said that the pod is gone");
     let findings = repair::plan(&world.ledger, &|_| true, 100);
     assert_eq!(findings.len(), 1);

@@ -4,7 +4,7 @@ use crate::id::*;
 use crate::invariant;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, ClaimState, ClaimTemplate, Overflow, Policy};
-use crate::version::{V4, V9};
+use crate::version::{ClusterVersion, V7, V8, V9};
 use std::net::IpAddr;
 
 fn template(slots: u32, vswitch: VSwitchId) -> ClaimTemplate {
@@ -35,8 +35,11 @@ fn set(template: ClaimTemplate, addresses: &[&str]) -> Command {
 }
 
 fn world(slots: &[&str]) -> World {
-    let mut world = World::new();
-    world.raise(V4);
+    world_at(newest(), slots)
+}
+
+fn world_at(version: ClusterVersion, slots: &[&str]) -> World {
+    let mut world = World::at(version);
     let row = template(slots.len() as u32, world.vswitch);
     world.done(set(row, slots));
     world
@@ -129,13 +132,13 @@ fn the_number_of_slots_changes() {
 #[test]
 fn an_ended_slot_is_made_anew() {
     let mut world = world(&["10.0.0.10"]);
-    let claim = world.ledger.claims().next().expect("one").id;
-    let fired = Command::DeleteClaim(DeleteClaim {
-        claim,
-        override_holder: false,
-        policy_fired: true,
-    });
-    world.done(fired);
+    let policy = Policy::Ttl { ttl_ms: 60_000 };
+    let row = template(1, world.vswitch);
+    world.done(set(ClaimTemplate { policy, ..row }, &[]));
+    world.bind(bind(&world, "c0", 0, "Deployment/web"));
+    world.release(world.del("c0"));
+    world.now_ms += 60_000;
+    world.expire();
     let bound = world.bind(bind(&world, "c1", 0, "Deployment/web"));
     assert_eq!(bound.addresses, [ip("10.0.0.99")]);
     let claim = world
@@ -144,13 +147,13 @@ fn an_ended_slot_is_made_anew() {
         .expect("made");
     assert_eq!(
         (claim.name.to_string().as_str(), claim.policy),
-        ("default/default/web#0", Policy::Never)
+        ("default/default/web#0", policy)
     );
     assert!(matches!(claim.state, ClaimState::Bound { .. }));
 }
 
 /// Promise: what cannot be is refused whole: no slots or too many, a policy that ends with one pod, a second template for the workload,
-/// another workload, an address twice, in use or missing; a slot is neither made nor ended by hand.
+/// another vSwitch, an address twice, in use or missing; a slot is neither made nor ended by hand.
 #[test]
 fn bad_templates_are_refused() {
     let mut world = world(&["10.0.0.10"]);
@@ -167,7 +170,7 @@ fn bad_templates_are_refused() {
     others[1].slots = 257;
     others[2].policy = Policy::Delete;
     others[3].name.name = name("web-2", TemplateName::new);
-    others[4].workload = name("Deployment/api", WorkloadName::new);
+    others[4].vswitch = world.vswitch(create_vswitch("vsw-b", subnet("10.0.1.0/24", None), None));
     for (row, expected) in others.into_iter().zip([
         "1 to 256",
         "1 to 256",
@@ -228,17 +231,21 @@ fn listed(slots: u32, vswitch: VSwitchId, list: &str) -> ClaimTemplate {
 /// Promise: a slot gets no address outside its template's list: not when it is added, and not from a bind after it has ended.
 #[test]
 fn a_slot_stays_in_its_list() {
-    let mut world = world(&["10.0.0.10"]);
+    let mut world = world_at(V7, &["10.0.0.10"]);
     let row = listed(2, world.vswitch, "10.0.0.10-12");
     let early = world.refused(set(row.clone(), &["10.0.0.11"]));
-    assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
+    assert!(
+        matches!(early, Refusal::VersionTooLow { needed: V9, .. }),
+        "{early}"
+    );
+    // Before cluster version 8, the ledger does not check that the policy allows this.
     let claim = world.ledger.claims().next().expect("one").id;
     world.done(Command::DeleteClaim(DeleteClaim {
         claim,
         override_holder: false,
         policy_fired: true,
     }));
-    world.raise(V9);
+    world.raise(newest());
     world.refused(set(row.clone(), &["10.0.0.11", "10.0.0.13"]));
     let policy = Policy::Ttl { ttl_ms: 1 };
     world.done(set(
@@ -259,7 +266,6 @@ fn a_slot_stays_in_its_list() {
 #[test]
 fn only_the_named_bind_is_adopted() {
     let mut world = World::new();
-    world.raise(V9);
     let running = world.bind(world.add("c1", "10.0.0.10"));
     let own = template(1, world.vswitch);
     let adopt = |template, generation| {
@@ -292,16 +298,16 @@ fn only_the_named_bind_is_adopted() {
 /// primary address nor half a set does.
 #[test]
 fn a_named_address_stays_on_its_eni() {
-    let mut cloud = jobs::Cloudy::dual_stack();
+    let mut cloud = jobs::Cloudy::dual_stack_at(V8);
     cloud.in_use(&["10.1.0.10", "10.1.0.11", "fd01::10", "fd01::11"]);
     let jobs::Cloudy {
         mut world, vswitch, ..
     } = cloud;
     let row = template(1, vswitch);
     let pair = ["10.1.0.11", "fd01::10"];
-    world.raise(V4);
+
     world.refused(set(row.clone(), &pair));
-    world.raise(V9);
+    world.raise(newest());
     world.refused(set(row.clone(), &["10.1.0.10", "fd01::10"]));
     world.refused(set(row.clone(), &["10.1.0.11", "fd01::99"]));
     let ranges = listed(1, vswitch, "10.1.0.10-11").ranges;
@@ -334,7 +340,7 @@ fn a_named_address_stays_on_its_eni() {
 /// Promise: from version 9 on, a template keeps its addresses when its labels change, or its workload while no pod has a slot.
 #[test]
 fn a_selection_can_be_corrected() {
-    let mut world = world(&["10.0.0.10"]);
+    let mut world = world_at(V8, &["10.0.0.10"]);
     let first = template(1, world.vswitch);
     let renamed = ClaimTemplate {
         workload: name("CronJob/web", WorkloadName::new),
@@ -346,7 +352,7 @@ fn a_selection_can_be_corrected() {
     };
     world.refused(set(renamed.clone(), &[]));
     world.refused(set(labelled(&first), &[]));
-    world.raise(crate::version::V9);
+    world.raise(newest());
     world.done(set(renamed.clone(), &[]));
     world.bind(bind(&world, "c1", 0, "CronJob/web"));
     world.done(set(labelled(&renamed), &[]));

@@ -23,7 +23,7 @@ fn repair() -> Command {
 /// is decided.
 #[test]
 fn a_newer_command_waits_for_its_version() {
-    let mut world = World::new();
+    let mut world = World::at(V1);
     let refused = world.refused(repair());
     assert_eq!(
         refused,
@@ -46,8 +46,7 @@ fn a_newer_command_waits_for_its_version() {
 /// Promise: the version never goes back, with the reason said; the same one again changes nothing.
 #[test]
 fn it_does_not_go_back() {
-    let mut world = World::new();
-    world.raise(V2);
+    let mut world = World::at(V2);
     let revision = world.ledger.revision();
     let refused = world.refused(set(V1));
     assert!(
@@ -64,7 +63,7 @@ fn it_does_not_go_back() {
 /// Promise (H2): a raise is in the history, and its replay gives the version.
 #[test]
 fn the_history_has_it() {
-    let mut world = World::new();
+    let mut world = World::at(V1);
     world.raise(V2);
     let last: &EventGroup = world.groups.last().expect("its group");
     assert_eq!(last.cause, "set-cluster-version");
@@ -75,7 +74,7 @@ fn the_history_has_it() {
 /// Promise: a ledger at the first version has the digest that the first release gives it; the version is in the digest.
 #[test]
 fn the_version_is_in_the_digest() {
-    let mut world = World::new();
+    let mut world = World::at(V1);
     let before = world.ledger.digest();
     world.raise(V2);
     assert_ne!(before, world.ledger.digest());
@@ -88,6 +87,7 @@ fn the_time_shown_recovers() {
     for (version, shown) in [
         (V4, [100_000, 900_000, 900_000, 900_000]),
         (V5, [100_000, 900_000, 101_000, 101_000]),
+        (newest(), [100_000, 900_000, 101_000, 101_000]),
     ] {
         let mut ledger = Ledger::new(name("test", ClusterId::new));
         let start = ledger.clone();
@@ -157,8 +157,7 @@ fn claim(world: &mut World, vswitch: VSwitchId, pod: &str, pair: [&str; 2]) -> C
 /// addresses with the raise, in claims and allocations alike; the IPv4 address of each stays. A second raise finds nothing.
 #[test]
 fn mapped_addresses_are_mended() {
-    let mut world = World::new();
-    world.raise(V4);
+    let mut world = World::at(V4);
     let both = (subnet("10.1.0.0/28", None), subnet("fd00::/64", None));
     let mut create = create_vswitch("both", both.0, both.1);
     create.exclusions = vec![crate::address::AddressRange {

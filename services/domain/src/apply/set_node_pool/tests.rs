@@ -5,6 +5,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::Tag;
+use crate::version::V6;
 
 fn in_pool(pool: NodePoolId) -> RegisterNode {
     RegisterNode {
@@ -63,7 +64,7 @@ fn what_cannot_be_is_refused() {
     });
     let ours = cloud.vswitch;
     type Change = Box<dyn Fn(&mut SetNodePool)>;
-    let cases: [(Change, &str); 17] = [
+    let cases: [(Change, &str); 16] = [
         (
             Box::new(|set| set.vswitches.clear()),
             "vswitches: must have 1 to 64 entries, but has 0",
@@ -91,10 +92,6 @@ fn what_cannot_be_is_refused() {
         (
             Box::new(|set| set.vswitches = vec![VSwitchId(999)]),
             "vSwitch 999 does not exist",
-        ),
-        (
-            Box::new(|set| set.security_groups.clear()),
-            "security_groups: must have 1 to 10 entries, but has 0",
         ),
         (
             Box::new(|set| set.security_groups = vec![name("sg-1", SecurityGroup::new); 2]),
@@ -139,6 +136,24 @@ fn what_cannot_be_is_refused() {
         let said = cloud.world.refused(Command::SetNodePool(set)).to_string();
         assert!(said.contains(words), "{said}");
     }
+}
+
+/// Promise: from cluster version 7 on, a pool may leave out its security groups.
+#[test]
+fn security_groups_may_be_left_out() {
+    let (mut cloud, _) = Cloudy::pooled_at(V6);
+    let mut set = cloud.set_pool();
+    set.security_groups.clear();
+    let said = cloud
+        .world
+        .refused(Command::SetNodePool(set.clone()))
+        .to_string();
+    assert!(
+        said.contains("security_groups: must have 1 to 10 entries, but has 0"),
+        "{said}"
+    );
+    cloud.world.raise(newest());
+    cloud.world.done(Command::SetNodePool(set));
 }
 
 /// Promise: neither a pool with nodes nor a vSwitch of a pool can be deleted, nor can the last vSwitch of a node's zone leave.

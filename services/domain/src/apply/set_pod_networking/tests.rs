@@ -6,7 +6,7 @@ use crate::outcome::Refusal;
 use crate::row::{
     AllocationType, EniType, LabelSelector, PodNetworkingSpec, PodSelector, Policy, VSwitchChoice,
 };
-use crate::version::V4;
+use crate::version::{V3, V4};
 
 fn set(text: &str, spec: PodNetworkingSpec) -> Command {
     Command::SetPodNetworking(SetPodNetworking {
@@ -39,16 +39,10 @@ fn whole(vswitch: VSwitchId) -> PodNetworkingSpec {
     }
 }
 
-fn cloud() -> Cloudy {
-    let (mut cloud, _) = Cloudy::pooled();
-    cloud.world.raise(V4);
-    cloud
-}
-
 /// Promise: a rule is made, changed and ended under one id; the same again takes no revision; its vSwitch stays as long as it does.
 #[test]
 fn a_rule_comes_and_goes() {
-    let mut cloud = cloud();
+    let (mut cloud, _) = Cloudy::pooled();
     let spec = whole(cloud.vswitch);
     cloud.world.done(set("db", spec.clone()));
     let rule = |cloud: &Cloudy| {
@@ -94,7 +88,7 @@ fn a_rule_comes_and_goes() {
 /// Promise: what cannot be, and what is for everybody by accident, is refused with the field and what to do.
 #[test]
 fn what_cannot_be_is_refused() {
-    let mut cloud = cloud();
+    let (mut cloud, _) = Cloudy::pooled();
     let routed = cloud.world.vswitch;
     let ours = cloud.vswitch;
     let nowhere = cloud.world.vswitch(CreateVSwitch {
@@ -202,7 +196,7 @@ fn what_cannot_be_is_refused() {
 /// Promise: before every member can apply it a rule is refused with the version that it needs.
 #[test]
 fn an_older_cluster_has_none() {
-    let (mut cloud, _) = Cloudy::pooled();
+    let (mut cloud, _) = Cloudy::pooled_at(V3);
     let said = cloud.world.refused(set("db", whole(cloud.vswitch)));
     assert!(
         matches!(said, Refusal::VersionTooLow { needed: V4, .. }),

@@ -3,6 +3,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::Phase;
+use crate::version::{V4, V8};
 
 mod added_family;
 
@@ -28,12 +29,6 @@ fn set(cidr: &str, exclusions: &[(&str, &str)]) -> SetVSwitch {
     }
 }
 
-fn world() -> World {
-    let mut world = World::new();
-    world.raise(crate::version::V3);
-    world
-}
-
 fn phase(world: &World, at: &str) -> Phase {
     Phase::of(world.state(at).as_ref())
 }
@@ -46,7 +41,7 @@ fn free(world: &World) -> u128 {
 /// Promise: exclusions come and go on a vSwitch in use; the counts add up, and what is excluded is not given out.
 #[test]
 fn exclusions_come_and_go() {
-    let mut world = world();
+    let mut world = World::new();
     let before = free(&world);
     let bind = world.add("a", "10.0.0.9");
     world.bind(bind);
@@ -66,7 +61,7 @@ fn exclusions_come_and_go() {
 /// Promise: an address that somebody has is not taken from him: he is named, and nothing changes.
 #[test]
 fn what_is_used_stays() {
-    let mut world = world();
+    let mut world = World::new();
     let bind = world.add("a", "10.0.0.9");
     world.bind(bind);
     let row = world.ledger.vswitch(world.vswitch).expect("there").clone();
@@ -91,7 +86,7 @@ fn what_is_used_stays() {
 /// Promise: a CIDR grows and shrinks around what is used; what is cooling outside is forgotten, and the new room is given out.
 #[test]
 fn a_cidr_grows_and_shrinks() {
-    let mut world = world();
+    let mut world = World::new();
     let bind = world.add("a", "10.0.0.9");
     world.bind(bind);
     let rests = world.add("b", "10.0.0.200");
@@ -113,8 +108,7 @@ fn a_cidr_grows_and_shrinks() {
 /// Promise: a vSwitch moves to another CIDR once no pod uses it, and not before (the control).
 #[test]
 fn an_unused_vswitch_moves() {
-    let mut world = world();
-    world.raise(crate::version::V9);
+    let mut world = World::new();
     let bind = world.add("a", "10.0.0.9");
     world.bind(bind);
     let moved = || Command::SetVSwitch(set("10.9.0.0/24", &[]));
@@ -127,30 +121,33 @@ fn an_unused_vswitch_moves() {
     world.bind(bind);
 }
 
-/// Promise: what cannot be is refused: a CIDR beside the old one or over another vSwitch's, another family, an unknown name.
+/// Promise: before cluster version 9, not even an unused vSwitch moves to another CIDR.
+#[test]
+fn an_older_cluster_moves_no_vswitch() {
+    let moved = Command::SetVSwitch(set("10.9.0.0/24", &[]));
+    let said = World::at(V8).refused(moved).to_string();
+    assert!(
+        said.contains("neither contains nor is inside the current CIDR 10.0.0.0/24"),
+        "{said}"
+    );
+}
+
+/// Promise: what cannot be is refused: a CIDR over another vSwitch's, no address left, an unknown name.
 #[test]
 fn what_cannot_be() {
-    let mut world = world();
+    let mut world = World::new();
     world.vswitch(create_vswitch("vsw-2", subnet("10.0.1.0/24", None), None));
     let unknown = SetVSwitch {
         name: name("vsw-9", VSwitchName::new),
         ..set("10.0.0.0/24", &[])
     };
-    let families = SetVSwitch {
-        ipv6: subnet("fd00::/64", None),
-        ..set("10.0.0.0/24", &[])
-    };
+
     for (wrong, words) in [
-        (
-            set("10.9.0.0/24", &[]),
-            "neither contains nor is inside the current CIDR 10.0.0.0/24",
-        ),
         (set("10.0.0.0/23", &[]), "vsw-2"),
         (
             set("10.0.0.0/24", &[("10.0.0.0", "10.0.0.255")]),
             "no address left",
         ),
-        (families, "needs cluster version 12"),
         (unknown, "vSwitch vsw-9 does not exist"),
     ] {
         let said = world.refused(Command::SetVSwitch(wrong)).to_string();
@@ -162,7 +159,7 @@ fn what_cannot_be() {
 /// a pod's, and stays.
 #[test]
 fn warm_addresses_give_way() {
-    let mut world = world();
+    let mut world = World::at(V4);
     let stock = |world: &World, addresses: &[&str]| {
         Command::Stock(Stock {
             vswitch: world.vswitch,
@@ -177,7 +174,7 @@ fn warm_addresses_give_way() {
     // Members of older releases would refuse it.
     let said = world.refused(smaller()).to_string();
     assert!(said.contains("2 address(es)"), "{said}");
-    world.raise(crate::version::V5);
+    world.raise(newest());
     world.done(smaller());
     assert_eq!(phase(&world, "10.0.0.100"), Phase::NeverUsed);
     assert_eq!(free(&world), 128 - 2 - 1);
@@ -212,7 +209,7 @@ fn warm_addresses_give_way() {
 /// back from then on, but for what somebody has; he keeps it, also when the vSwitch is set anew.
 #[test]
 fn the_cloud_keeps_nine_of_an_ipv6_vswitch() {
-    let mut world = world();
+    let mut world = World::at(V4);
     let mut create = create_vswitch("vpc", subnet("10.8.0.0/24", None), None);
     create.ipv6 = subnet("fd00:8::/64", None);
     create.kind = crate::address::NetworkKind::Vpc;
@@ -228,7 +225,7 @@ fn the_cloud_keeps_nine_of_an_ipv6_vswitch() {
         })
     };
     world.done(claim("early-0", "fff8", "10.8.0.8"));
-    world.raise(crate::version::V5);
+    world.raise(newest());
     assert_eq!(phase(&world, &at("fff8")), Phase::Held);
     for (name, last) in [("a-0", "fff7"), ("b-0", "fff9"), ("c-0", "ffff")] {
         let refused = world.refused(claim(name, last, "10.8.0.9"));

@@ -7,12 +7,6 @@ use crate::outcome::Refusal;
 use crate::row::{Policy, Quota};
 use crate::version::{V5, V6};
 
-fn world() -> World {
-    let mut world = World::new();
-    world.raise(V6);
-    world
-}
-
 /// Of the namespace that the samples' pods are in.
 fn quota(addresses: Option<u32>, static_addresses: Option<u32>) -> Command {
     Command::SetQuota(Quota {
@@ -59,7 +53,7 @@ fn used(ledger: &Ledger) -> (u32, u32) {
 /// Promise: no way to an address gets around a full quota; another namespace is served, and so is this one after a DEL.
 #[test]
 fn nothing_gets_around_a_quota() {
-    let mut world = world();
+    let mut world = World::new();
     let session = world.lend(&["10.0.0.50"]);
     world.bind(world.add("c1", "10.0.0.10"));
     world.done(quota(Some(2), None));
@@ -91,7 +85,7 @@ fn nothing_gets_around_a_quota() {
 /// Promise: a namespace above its quota keeps what it has: its claims are bound, and its sandboxes replaced.
 #[test]
 fn a_low_quota_takes_nothing_away() {
-    let mut world = world();
+    let mut world = World::new();
     let first = world.bind(world.add("c1", "10.0.0.10"));
     world.claim("10.0.0.11", Policy::Never);
     world.done(quota(Some(0), Some(0)));
@@ -108,11 +102,13 @@ fn a_low_quota_takes_nothing_away() {
 /// Promise: a quota of static addresses counts claims, also one on a running pod's address, and leaves dynamic ones alone.
 #[test]
 fn claims_have_a_limit_of_their_own() {
-    let mut world = World::new();
-    world.raise(V5);
+    let mut world = World::at(V5);
     let early = world.refused(quota(None, Some(1)));
-    assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    world.raise(V6);
+    assert!(
+        matches!(early, Refusal::VersionTooLow { needed: V6, .. }),
+        "{early}"
+    );
+    world.raise(newest());
     world.done(quota(None, Some(1)));
     world.claim("10.0.0.11", Policy::Never);
     world.bind(world.add("c1", "10.0.0.10"));
@@ -138,7 +134,7 @@ fn claims_have_a_limit_of_their_own() {
 /// Promise: a limited vSwitch gives other namespaces nothing, not even by an older claim; their running pods go on.
 #[test]
 fn a_limited_vswitch_serves_only_its_namespaces() {
-    let mut world = world();
+    let mut world = World::new();
     let session = world.lend(&["10.0.0.50"]);
     world.bind(world.add("c1", "10.0.0.10"));
     world.claim("10.0.0.11", Policy::Never);
@@ -167,7 +163,7 @@ fn a_limited_vswitch_serves_only_its_namespaces() {
 /// Promise: an agent is told to serve no limited namespace or vSwitch by itself; what it gave before it knew is recorded.
 #[test]
 fn agents_leave_limits_to_the_leader() {
-    let mut world = world();
+    let mut world = World::new();
     world.warm_target(1);
     let session = world.lend(&["10.0.0.50"]);
     let reserved =

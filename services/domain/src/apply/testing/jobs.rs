@@ -4,7 +4,6 @@
 use super::*;
 use crate::capacity::NodeMode;
 use crate::row::{EniKind, EniState, IdleSettings, Job, VSwitchChoice};
-use crate::version::V3;
 
 pub(crate) struct Cloudy {
     pub(crate) world: World,
@@ -16,19 +15,27 @@ pub(crate) struct Cloudy {
 
 impl Cloudy {
     pub(crate) fn new() -> Self {
-        Self::of(subnet("10.1.0.0/24", None), None)
+        Self::at(newest())
+    }
+
+    /// A cloud at this cluster version, for the test of an old rule.
+    pub(crate) fn at(version: ClusterVersion) -> Self {
+        Self::of(version, None)
     }
 
     pub(crate) fn dual_stack() -> Self {
-        Self::of(subnet("10.1.0.0/24", None), subnet("fd01::/120", None))
+        Self::dual_stack_at(newest())
     }
 
-    fn of(ipv4: Option<Subnet>, ipv6: Option<Subnet>) -> Self {
-        let mut world = World::new();
-        world.raise(V3);
+    pub(crate) fn dual_stack_at(version: ClusterVersion) -> Self {
+        Self::of(version, subnet("fd01::/120", None))
+    }
+
+    fn of(version: ClusterVersion, ipv6: Option<Subnet>) -> Self {
+        let mut world = World::at(version);
         let vswitch = world.vswitch(CreateVSwitch {
             kind: NetworkKind::Vpc,
-            ..create_vswitch("vsw-cloud", ipv4, ipv6)
+            ..create_vswitch("vsw-cloud", subnet("10.1.0.0/24", None), ipv6)
         });
         let node = world.node(RegisterNode {
             eni_slots: 2,
@@ -53,7 +60,11 @@ impl Cloudy {
 
     /// A pool of its vSwitch, which the cloud calls "vsw-1"; with its nodes nothing is done.
     pub(crate) fn pooled() -> (Self, NodePoolId) {
-        let mut cloud = Self::new();
+        Self::pooled_at(newest())
+    }
+
+    pub(crate) fn pooled_at(version: ClusterVersion) -> (Self, NodePoolId) {
+        let mut cloud = Self::at(version);
         let vswitch = cloud.world.vswitch(CreateVSwitch {
             kind: NetworkKind::Vpc,
             cloud: Some(name("vsw-1", CloudVSwitchId::new)),

@@ -3,7 +3,6 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::Policy;
-use crate::version::V4;
 
 fn transfer(claim: ClaimId, identity: ClaimIdentity, override_holder: bool) -> Command {
     Command::TransferClaim(TransferClaim {
@@ -25,7 +24,6 @@ fn pod(text: &str) -> ClaimIdentity {
 #[test]
 fn a_claim_goes_over() {
     let mut world = World::new();
-    world.raise(V4);
     let claim = world.claim("10.0.0.9", Policy::Never);
     let old = world.add_static("c1", "10.0.0.9");
     world.bind(old.clone());
@@ -61,7 +59,6 @@ fn a_claim_goes_over() {
 #[test]
 fn who_has_a_claim_gets_no_other() {
     let mut world = World::new();
-    world.raise(V4);
     let claim = world.claim("10.0.0.9", Policy::Delete);
     let refused = world.refused(transfer(claim, pod("web-0"), false));
     assert!(

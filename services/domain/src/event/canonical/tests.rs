@@ -2,6 +2,7 @@ use crate::apply::testing::*;
 use crate::event::{Chain, EventGroup, Writer, next_chain_hash};
 use crate::id::*;
 use crate::row::*;
+use crate::version::V1;
 use std::sync::Arc;
 
 fn hex(bytes: &[u8]) -> String {
@@ -99,7 +100,8 @@ fn changes() -> Vec<Change> {
         AddressState::Foreign,
         AddressState::Excluded,
     ];
-    let mut world = World::new();
+    // The recorded hashes are of rows that the first release wrote.
+    let mut world = World::at(V1);
     world.bind(world.add("a", "10.0.0.5"));
     world.claim("10.0.0.9", Policy::Ttl { ttl_ms: 5 });
     world.bind(world.add_static("b", "10.0.0.9"));

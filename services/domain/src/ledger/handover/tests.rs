@@ -4,7 +4,6 @@ use crate::apply::{JUMP_MIN, SETTLE_MS};
 use crate::command::*;
 use crate::id::*;
 use crate::row::{Allocation, Announce, Policy, RecoveryKind, ReportedBind};
-use crate::version::V7;
 use std::sync::Arc;
 
 const ADDRESS: &str = "10.0.0.7";
@@ -13,7 +12,6 @@ const DAY_MS: u64 = 86_400_000;
 fn world() -> World {
     let mut world = World::new();
     world.wall_offset_ms = EPOCH_WALL_MS + 100 * DAY_MS;
-    world.raise(V7);
     world
 }
 

@@ -52,7 +52,6 @@ fn import(claimed: &str) -> Command {
 #[test]
 fn an_import_is_all_or_nothing() {
     let mut world = World::new();
-    world.raise(V6);
     let (before, groups) = (world.ledger.clone(), world.groups.len());
     let refused = world.refused(import("10.1.0.10")).to_string();
     assert!(
@@ -72,8 +71,7 @@ fn an_import_is_all_or_nothing() {
 /// Promise: a cluster at version 5 takes nothing that its older members would refuse or could not read; at version 6 it does (control).
 #[test]
 fn older_members_meet_nothing_new() {
-    let mut world = World::new();
-    world.raise(V5);
+    let mut world = World::at(V5);
     world.vswitch(big());
     let tags = |value: &str| {
         let (key, value) = (name("site", TagKey::new), name(value, TagValue::new));
@@ -111,7 +109,6 @@ fn older_members_meet_nothing_new() {
 #[test]
 fn thousands_of_reservations_fit_a_snapshot() {
     let mut world = World::new();
-    world.raise(V6);
     let id = world.vswitch(big());
     let long = "x".repeat(Reason::LIMIT);
     let all = (0..4_096).map(|place| reservation(place, if place < 500 { &long } else { "" }));
@@ -131,8 +128,7 @@ fn thousands_of_reservations_fit_a_snapshot() {
 /// Promise: networks' ranges need version 7, the oldest make room for new ones, and all come back from a snapshot.
 #[test]
 fn ranges_of_networks_are_bounded_and_restored() {
-    let mut world = World::new();
-    world.raise(V6);
+    let mut world = World::at(V6);
     let id = world.vswitch(big());
     let ranges = |network: &str| {
         Command::NoteVSwitch(note(Note::Ranges(NetworkRanges {
@@ -143,9 +139,9 @@ fn ranges_of_networks_are_bounded_and_restored() {
     };
     assert!(matches!(
         world.refused(ranges("a")),
-        Refusal::VersionTooLow { .. }
+        Refusal::VersionTooLow { needed: V7, .. }
     ));
-    world.raise(V7);
+    world.raise(newest());
     for network in ["a", "b", "c"] {
         world.done(ranges(network));
     }

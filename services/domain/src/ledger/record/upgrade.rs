@@ -71,7 +71,7 @@ mod tests {
     use crate::Ledger;
     use crate::apply::testing::*;
     use crate::row::Node;
-    use crate::version::V2;
+    use crate::version::{V1, V2};
     use std::sync::Arc;
 
     /// Promise: the steps are numbered without a gap and end at today's form.
@@ -118,7 +118,7 @@ mod tests {
     /// Promise: a snapshot of an older form is read through every step in turn, and gives the ledger that it means.
     #[test]
     fn an_older_form_is_brought_up() {
-        let mut world = World::new();
+        let mut world = World::at(V1);
         world.bind(world.add("a", "10.0.0.5"));
         world.warm_target(30);
         let today: Vec<Record> = world.ledger.records().collect();
@@ -164,8 +164,7 @@ mod tests {
     /// Promise: a snapshot that lost the record of its cluster version, or has one that its form does not have, is refused.
     #[test]
     fn a_lost_cluster_version_is_noticed() {
-        let mut world = World::new();
-        world.raise(V2);
+        let world = World::at(V2);
         let records: Vec<Record> = world.ledger.records().collect();
         let restored = Ledger::from_records(records.clone()).expect("whole");
         assert_eq!(restored.version(), V2);

@@ -4,7 +4,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::{V8, V9, V10};
+use crate::version::V8;
 
 const PRIMARY: &str = "10.1.0.99";
 
@@ -37,12 +37,11 @@ fn detached(cloud: &mut Cloudy) -> EniNumber {
 /// Promise: from cluster version 9 on, a detached ENI takes nine claims beside its primary address, which no claim can then have.
 #[test]
 fn a_detached_eni_takes_what_the_cloud_allows() {
-    let mut cloud = Cloudy::new();
-    cloud.world.raise(V8);
+    let mut cloud = Cloudy::at(V8);
     cloud.node = NO_NODE;
     let early = cloud.refused(cloud.create(&[PRIMARY])).to_string();
     assert!(early.contains("cluster version 9"), "{early}");
-    cloud.world.raise(V9);
+    cloud.world.raise(newest());
     let eni = detached(&mut cloud);
     for host in 11..20 {
         let address = format!("10.1.0.{host}");
@@ -67,7 +66,6 @@ fn a_detached_eni_takes_what_the_cloud_allows() {
 #[test]
 fn a_claims_own_eni_stays_its_own() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(V9);
     let eni = detached(&mut cloud);
     let addresses = vec![ip("10.1.0.11")];
     let free = cloud.refused(Plan::Assign { eni, addresses });
@@ -82,7 +80,6 @@ fn a_claims_own_eni_stays_its_own() {
 #[test]
 fn a_deletion_ends_a_doubt() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(V10);
     let eni = detached(&mut cloud);
     let plan = parking(&mut cloud, eni, "10.1.0.11");
     let job = cloud.begin(plan);
@@ -105,7 +102,6 @@ fn a_deletion_ends_a_doubt() {
 #[test]
 fn claims_stay_whole_in_a_shared_job() {
     let mut cloud = Cloudy::dual_stack();
-    cloud.world.raise(V10);
     let eni = detached(&mut cloud);
     let pairs =
         [11, 12, 13].map(|host| vec![ip(&format!("10.1.0.{host}")), ip(&format!("fd01::{host}"))]);

@@ -4,7 +4,6 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::V4;
 
 const AT: &str = "10.1.0.5";
 
@@ -20,7 +19,6 @@ struct Exclusive {
 impl Exclusive {
     fn new() -> Self {
         let mut cloud = Cloudy::new();
-        cloud.world.raise(V4);
         let nodes = [5, 6].map(|n| {
             cloud.world.node(RegisterNode {
                 eni_slots: 1,
@@ -242,6 +240,7 @@ fn after_a_restore_it_is_where_its_pod_is() {
                 live: { is_here.then(|| live.clone()) }.into_iter().collect(),
             }));
         }
+        world.done(Command::NoteCloud(NoteCloud::TakeOver));
         let node = if lives { new } else { NO_NODE };
         assert_eq!(own.row().node, node);
         let job = if lives {
@@ -259,7 +258,6 @@ fn after_a_restore_it_is_where_its_pod_is() {
 #[test]
 fn a_member_comes_to_another_trunk() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(V4);
     cloud.world.vswitch = cloud.vswitch;
     let claim = cloud.world.claim(AT, Policy::Never);
     let of_kind = |cloud: &Cloudy, kind: EniKind, at: &str| match cloud.create(&[at]) {

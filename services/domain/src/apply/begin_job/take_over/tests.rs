@@ -4,15 +4,10 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::{V4, V11};
+use crate::version::V10;
 
-/// Promise: a claim's address is taken from a holder by its generation alone; the sandbox is over at once, its late ADD is refused, and
-/// the address is bound anew only after the cloud has it on that ENI no more.
-#[test]
-fn a_deleted_pod_loses_its_address() {
-    let mut cloud = Cloudy::new();
-    cloud.world.raise(V4);
-    cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
+/// The ADD that creates the claim of pod-a, with an address of `eni-1`.
+fn add_static(cloud: &Cloudy) -> Bind {
     let mut bind = cloud.world.add("a", "10.1.0.6");
     bind.node = cloud.node;
     bind.vswitch = cloud.vswitch;
@@ -21,6 +16,24 @@ fn a_deleted_pod_loses_its_address() {
         name: claim_name("pod-a"),
         policy: Policy::Never,
     };
+    bind
+}
+
+/// The ADD of the next pod-a, in another vSwitch.
+fn add_elsewhere(cloud: &Cloudy, claim: ClaimId) -> Bind {
+    let mut elsewhere = cloud.world.add("b", "10.0.0.9");
+    elsewhere.pod.name = name("pod-a", PodName::new);
+    elsewhere.claim = BindClaim::Elsewhere(claim);
+    elsewhere
+}
+
+/// Promise: a claim's address is taken from a holder by its generation alone; the sandbox is over at once, its late ADD is refused, and
+/// the claim has the address back only after the cloud has it on that ENI no more.
+#[test]
+fn a_deleted_pod_loses_its_address() {
+    let mut cloud = Cloudy::new();
+    cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
+    let bind = add_static(&cloud);
     let held = cloud.world.bind(bind.clone());
     let claim = held.claim.expect("static");
     let stale = Plan::TakeOver {
@@ -39,36 +52,20 @@ fn a_deleted_pod_loses_its_address() {
         Some(AddressState::Releasing { node, job })
     );
 
-    // Until then its pod may not begin elsewhere either: the old one still answers.
-    let mut elsewhere = cloud.world.add("b", "10.0.0.9");
-    elsewhere.pod.name = name("pod-a", PodName::new);
-    elsewhere.claim = BindClaim::Elsewhere(claim);
-    let refusal = cloud.world.refused(Command::Bind(elsewhere.clone()));
-    assert!(matches!(refusal, Refusal::HeldByLiveHolder { .. }));
     cloud.through(job, [Report::Accepted, Report::Unassigned]);
     assert_eq!(
         cloud.world.state("10.1.0.6"),
         Some(AddressState::Held { claim, on: None })
     );
-    let bound = cloud.world.bind(elsewhere);
-    assert_eq!(bound.claim, Some(claim));
 }
 
 /// Promise: from cluster version 11 on, a pod gets a new address elsewhere while a job has its old one. That stays the job's, and the
-/// claim still counts as made by an ADD. The test above is the control.
+/// claim still counts as made by an ADD. The test below is the control.
 #[test]
 fn a_new_address_does_not_wait_for_the_job() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(V11);
     cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
-    let mut bind = cloud.world.add("a", "10.1.0.6");
-    bind.node = cloud.node;
-    bind.vswitch = cloud.vswitch;
-    bind.eni = Some(name("eni-1", EniId::new));
-    bind.claim = BindClaim::New {
-        name: claim_name("pod-a"),
-        policy: Policy::Never,
-    };
+    let bind = add_static(&cloud);
     let held = cloud.world.bind(bind);
     let claim = held.claim.expect("static");
     let made_ms = cloud
@@ -80,13 +77,27 @@ fn a_new_address_does_not_wait_for_the_job() {
     let generation = held.generation;
     let job = cloud.begin(Plan::TakeOver { claim, generation });
 
-    let mut elsewhere = cloud.world.add("b", "10.0.0.9");
-    elsewhere.pod.name = name("pod-a", PodName::new);
-    elsewhere.claim = BindClaim::Elsewhere(claim);
+    let elsewhere = add_elsewhere(&cloud, claim);
     cloud.world.bind(elsewhere);
     assert_eq!(cloud.world.ledger.phase(ip("10.1.0.6")), Phase::Releasing);
     cloud.through(job, [Report::Accepted, Report::Unassigned]);
     let row = cloud.world.ledger.claim(claim).expect("kept");
     assert_eq!(row.addresses, [ip("10.0.0.9")]);
     assert_eq!((row.is_explicit, row.first_add_wall_ms), (false, made_ms));
+}
+
+/// Promise: before cluster version 11, a pod gets no address elsewhere until the job has taken its
+/// old one off the ENI.
+#[test]
+fn an_older_cluster_waits_for_the_job() {
+    let mut cloud = Cloudy::at(V10);
+    cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
+    let held = cloud.world.bind(add_static(&cloud));
+    let (claim, generation) = (held.claim.expect("static"), held.generation);
+    let job = cloud.begin(Plan::TakeOver { claim, generation });
+    let elsewhere = add_elsewhere(&cloud, claim);
+    let refusal = cloud.world.refused(Command::Bind(elsewhere.clone()));
+    assert!(matches!(refusal, Refusal::HeldByLiveHolder { .. }));
+    cloud.through(job, [Report::Accepted, Report::Unassigned]);
+    assert_eq!(cloud.world.bind(elsewhere).claim, Some(claim));
 }

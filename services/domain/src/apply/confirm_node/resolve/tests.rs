@@ -12,9 +12,12 @@ mod in_place;
 const ADDRESS: &str = "10.0.0.9";
 const ORDERS: [[usize; 2]; 2] = [[0, 1], [1, 0]];
 
-fn restored(version: ClusterVersion, backup: impl FnOnce(&mut World)) -> World {
-    let mut world = World::new();
-    world.raise(version);
+fn restored(backup: impl FnOnce(&mut World)) -> World {
+    restored_at(newest(), backup)
+}
+
+fn restored_at(version: ClusterVersion, backup: impl FnOnce(&mut World)) -> World {
+    let mut world = World::at(version);
     backup(&mut world);
     world.done(Command::Recover(Recover {
         cluster: name("other", ClusterId::new),
@@ -85,11 +88,11 @@ fn the_order_of_reports_does_not_matter() {
         ..claimed("new", ADDRESS, 0)
     }];
     for order in ORDERS {
-        let mut world = restored(V7, with_static_pod);
+        let mut world = restored(with_static_pod);
         report(&mut world, order, [&[], &moved]);
         assert_eq!(holder(&world, ADDRESS), Some("new"));
     }
-    let mut world = restored(V6, with_static_pod);
+    let mut world = restored_at(V6, with_static_pod);
     report(&mut world, [1, 0], [&[], &moved]);
     assert_eq!(holder(&world, ADDRESS), None);
     world.raise(V7);
@@ -105,7 +108,7 @@ fn the_later_bind_wins() {
             ("between", 50, "new"),
             ("last", 200, "last"),
         ] {
-            let mut world = restored(V7, with_static_pod);
+            let mut world = restored(with_static_pod);
             report(
                 &mut world,
                 order,
@@ -126,7 +129,7 @@ fn a_standby_waits_for_its_source() {
     let mut target = [claimed("target", ADDRESS, 100)];
     target[0].bind.as_mut().expect("set").is_standby = true;
     for order in ORDERS {
-        let mut world = restored(V7, with_static_pod);
+        let mut world = restored(with_static_pod);
         report(
             &mut world,
             order,
@@ -144,7 +147,7 @@ fn a_standby_waits_for_its_source() {
 #[test]
 fn claims_follow_the_running_pods() {
     let claim = |world: &World| Some(world.ledger.claim_named(&claim_name("web-0"))?.addresses[0]);
-    let mut world = restored(V7, |_| {});
+    let mut world = restored(|_| {});
     report(&mut world, [0, 1], [&[claimed("new", ADDRESS, 100)], &[]]);
     assert_eq!(claim(&world), Some(ip(ADDRESS)));
     for (live, claimed_address, expected) in [
@@ -152,7 +155,7 @@ fn claims_follow_the_running_pods() {
         (dynamic("new", ADDRESS, 100), None, Some("new")),
         (dynamic("ancient", ADDRESS, 2), Some(ADDRESS), None),
     ] {
-        let mut world = restored(V7, with_static_pod);
+        let mut world = restored(with_static_pod);
         report(&mut world, [1, 0], [&[], &[live]]);
         assert_eq!(claim(&world), claimed_address.map(ip));
         assert_eq!(holder(&world, ADDRESS), expected);
@@ -162,7 +165,7 @@ fn claims_follow_the_running_pods() {
 /// Promise: a pod of a lost subnet holds its address, and is adopted under the generation that its agent knows when the subnet is back.
 #[test]
 fn a_lost_subnet_gets_its_pods_back() {
-    let (mut world, address) = (restored(V7, |_| {}), "192.168.0.7");
+    let (mut world, address) = (restored(|_| {}), "192.168.0.7");
     report(&mut world, [0, 1], [&[dynamic("far", address, 100)], &[]]);
     let generation = world
         .ledger
@@ -186,7 +189,7 @@ fn a_lost_subnet_gets_its_pods_back() {
 #[test]
 fn a_late_report_counts() {
     for (has_session, expected) in [(false, "new"), (true, "old")] {
-        let mut world = restored(V7, with_static_pod);
+        let mut world = restored(with_static_pod);
         say(&mut world, 0, Word::Admin, &[]);
         say(&mut world, 1, Word::Admin, &[]);
         if has_session {
@@ -200,7 +203,7 @@ fn a_late_report_counts() {
 /// Promise: of two pods that really share a dynamic address neither is forgotten, and the one that stays gets it.
 #[test]
 fn rivals_are_both_remembered() {
-    let mut world = restored(V7, |_| {});
+    let mut world = restored(|_| {});
     report(
         &mut world,
         [0, 1],
@@ -223,7 +226,7 @@ fn an_older_agent_waits_too() {
         ..claimed("between", ADDRESS, 0)
     }];
     for order in ORDERS {
-        let mut world = restored(V7, with_static_pod);
+        let mut world = restored(with_static_pod);
         report(
             &mut world,
             order,
@@ -236,7 +239,7 @@ fn an_older_agent_waits_too() {
 /// Promise: a static pod that is reported late is not forgotten because an unrelated pod has got its address.
 #[test]
 fn a_late_static_pod_stays_known() {
-    let mut world = restored(V7, |_| {});
+    let mut world = restored(|_| {});
     say(&mut world, 0, Word::Admin, &[]);
     say(&mut world, 1, Word::Admin, &[]);
     world.bind(world.add("unrelated", ADDRESS));

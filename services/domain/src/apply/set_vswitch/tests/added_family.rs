@@ -28,7 +28,6 @@ fn dual_stack() -> SetVSwitch {
 /// Returns an IPv4 world with the static pod "web-0" and a dynamic pod.
 fn running() -> World {
     let mut world = World::new();
-    world.raise(V12);
     world.claim(STATIC[0], Policy::Never);
     world.bind(world.add_static("static", STATIC[0]));
     world.bind(world.add("dynamic", "10.0.0.10"));
@@ -83,11 +82,10 @@ fn restore(world: &mut World, pods: Vec<Live>) {
 /// The controls are version 11 and a VPC.
 #[test]
 fn a_family_is_added_but_never_removed() {
-    let mut world = World::new();
-    world.raise(V11);
+    let mut world = World::at(V11);
     let early = world.refused(Command::SetVSwitch(dual_stack()));
     assert!(matches!(early, Refusal::VersionTooLow { needed: V12, .. }));
-    world.raise(V12);
+    world.raise(newest());
     world.done(Command::SetVSwitch(dual_stack()));
     let removal = world.refused(Command::SetVSwitch(set_vswitch(None)));
     assert!(removal.to_string().contains("cannot remove"), "{removal}");

@@ -2,11 +2,9 @@
 
 use super::*;
 use crate::row::{REPORTS_WITHIN_MS, UNKNOWN_NODES};
-use crate::version::V8;
 
 fn with_pod() -> World {
     let mut world = World::new();
-    world.raise(V8);
     world.bind(world.add("old", ADDRESS));
     world
 }
@@ -52,7 +50,7 @@ fn a_silent_node_is_not_waited_for() {
     assert_eq!(holder(&world, "10.0.0.10"), Some("late"));
     assert!(silent(&world).is_empty());
 
-    let mut world = restored(V8, |_| {});
+    let mut world = restored(|_| {});
     world.now_ms += REPORTS_WITHIN_MS;
     time_out(&mut world);
     assert!(world.ledger.is_recovering());
