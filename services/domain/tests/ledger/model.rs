@@ -1,13 +1,16 @@
 //! The ledger beside a naive model under random commands: every answer, every row, all rules after every command;
-//! at the end the history, the snapshot and a second replica give the same state.
+//! at the end the history, the snapshot and a second replica give the same state. The ledger runs at the newest cluster
+//! version, so the model must learn every changed rule of the commands that `generated.rs` makes.
 
 mod claims;
+mod compare;
 mod generated;
 mod interfaces;
 mod lending;
 mod naive;
 mod recovery;
 mod sessions;
+mod strays;
 
 use berth_domain::Ledger;
 use berth_domain::command::{Bind, BindClaim, Command, Header};
@@ -124,34 +127,42 @@ fn run(steps: &[Raw], check: bool) -> (Ledger, Vec<EventGroup>) {
             "{proposal:?} at {header:?}: {:?}",
             answer.result
         );
-        let took = u64::try_from(applied.groups.len()).expect("small");
+        // Groups after the answer's revision are steps that resolve strays.
+        let is_own = |group: &&EventGroup| group.revision <= answer.revision;
+        let took = applied.groups.iter().filter(is_own).count() as u64;
         let reached = match took {
             0 => was.revision(),
             _ => Revision(next.0 + took - 1),
         };
-        assert_eq!(ledger.revision(), reached, "a revision per group");
+        assert_eq!(answer.revision, reached, "a revision per group");
         let binds = match &proposal.command {
             Command::BindAll(all) => all.binds.len() as u64,
             _ => 1,
         };
         assert!(took <= binds, "a group per command, or per bind");
-        assert_eq!(answer.revision, ledger.revision());
+        let steps = applied.groups.len() as u64 - took;
+        assert_eq!(ledger.revision().0, reached.0 + steps);
         assert!(
-            took == 0 || answer.result.is_ok(),
+            applied.groups.is_empty() || answer.result.is_ok(),
             "a refusal changed something: {proposal:?}"
         );
         if check {
-            model.compare(&ledger);
+            let compared = std::panic::catch_unwind(|| model.compare(&ledger));
+            assert!(compared.is_ok(), "the rows differ after {proposal:?}");
             assert_eq!(invariant::check_all(&ledger), [], "after {proposal:?}");
             for group in &applied.groups {
                 invariant::steps_allowed(group).expect("A3");
                 invariant::cooling_period_respected(group).expect("A11");
                 invariant::nothing_assigned_during_recovery(&was, group).expect("A2");
                 invariant::handover_has_proof(&was, group).expect("A10");
-                if let Some(bind) = bind_of(&proposal.command, group) {
+                if let Some(bind) = bind_of(&proposal.command, group)
+                    && is_own(&group)
+                {
                     invariant::claim_given_to_entitled_pod(&was, bind, group).expect("A3");
                 }
-                if let Command::Release(release) = &proposal.command {
+                if let Command::Release(release) = &proposal.command
+                    && is_own(&group)
+                {
                     invariant::del_released_only_its_target(release, group).expect("A7");
                     invariant::repeated_del_changes_nothing(&ledger, &proposal).expect("A6");
                 }
@@ -250,6 +261,22 @@ fn nodes_of_claim(change: &Change) -> (Option<NodeId>, Option<NodeId>) {
     }
 }
 
+/// Names the step with which the ledger has brought a stray closer to its end.
+fn stray_step(step: &EventGroup) -> &'static str {
+    let has = |is_it: fn(&Change) -> bool| step.changes.iter().any(is_it);
+    if has(|change| matches!(change, Change::Allocation { after: Some(_), .. })) {
+        "stray: adopted"
+    } else if has(|change| matches!(change, Change::Stray { .. })) {
+        "stray: its address has passed on"
+    } else if has(|change| matches!(change, Change::Allocation { .. })) {
+        "stray: ends an older allocation"
+    } else if has(|change| matches!(change, Change::Claim { after: None, .. })) {
+        "stray: ends an older claim"
+    } else {
+        "stray: gets its claim back"
+    }
+}
+
 /// Promise (negative control): random commands meet everything that can be answered, so that the comparison above is not
 /// one of refusals with refusals.
 #[test]
@@ -301,13 +328,28 @@ fn the_commands_meet_everything() {
                     BindClaim::Elsewhere(_) => Some("bind: bound elsewhere"),
                     _ => None,
                 },
+                Command::CreateClaim(create) if !applied.groups.is_empty() => ledger
+                    .holder(create.addresses[0])
+                    .map(|_| "create-claim: for a running pod"),
                 _ => None,
             };
             if let Some(shared) = shared {
                 *seen.entry(shared.to_owned()).or_default() += 1;
             }
+            let revision = applied.answers[0].revision;
+            for step in applied
+                .groups
+                .iter()
+                .filter(|group| group.revision > revision)
+            {
+                *seen.entry(stray_step(step).into()).or_default() += 1;
+            }
             let ends = |change: &&Change| matches!(change, Change::Allocation { after: None, .. });
-            let changes = applied.groups.iter().flat_map(|group| &group.changes);
+            let changes = applied
+                .groups
+                .iter()
+                .take(1)
+                .flat_map(|group| &group.changes);
             if matches!(proposal.command, Command::Release(_)) && changes.filter(ends).count() > 1 {
                 *seen
                     .entry("release: with what nobody had asked for".into())

@@ -1,30 +1,32 @@
 //! The part of the naive model and of its generator for claims that several pods may have, and for what is done with claims.
 
 use super::generated::{Raw, chosen, policy, some_vswitch};
-use super::naive::{Answer, Kept, Model, Said};
+use super::naive::{Answer, Kept, Model, Said, Sandbox};
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::{ClaimTemplate, Overflow, Policy};
 use std::net::IpAddr;
 
-/// Whether a claim is for the sandbox whose own claim would have this name. A pod's is for any interface of it.
+/// Whether a claim is for the sandbox whose own claim would have this name. A pod's is for any interface of it, and an
+/// added interface's for any added one.
 pub fn is_for(name: &ClaimName, own: &ClaimName) -> bool {
     let is_near = name.cluster == own.cluster && name.namespace == own.namespace;
     let is_its_pods = match (&name.identity, &own.identity) {
         (ClaimIdentity::Pod(pod), ClaimIdentity::Interface(its)) => *pod == its.pod,
+        (ClaimIdentity::Interface(of), ClaimIdentity::Interface(its)) => of.pod == its.pod,
         _ => false,
     };
     name == own || is_near && (is_its_pods || is_shared(name))
 }
 
-fn is_shared(name: &ClaimName) -> bool {
+pub fn is_shared(name: &ClaimName) -> bool {
     matches!(
         name.identity,
         ClaimIdentity::Slot { .. } | ClaimIdentity::Key(_)
     )
 }
 
-fn check_policy(name: &ClaimName, policy: Policy) -> Result<(), &'static str> {
+pub fn check_policy(name: &ClaimName, policy: Policy) -> Result<(), &'static str> {
     match (&name.identity, policy) {
         (ClaimIdentity::Key(_), Policy::Delete | Policy::OnScaleDown) => Err("Invalid"),
         (ClaimIdentity::Slot { .. }, Policy::Delete) => Err("Invalid"),
@@ -32,7 +34,7 @@ fn check_policy(name: &ClaimName, policy: Policy) -> Result<(), &'static str> {
     }
 }
 
-fn is_slot(name: &ClaimName) -> bool {
+pub fn is_slot(name: &ClaimName) -> bool {
     matches!(name.identity, ClaimIdentity::Slot { .. })
 }
 
@@ -59,6 +61,75 @@ impl Model {
             return Err("AlreadyExists");
         }
         check_policy(name, policy)
+    }
+
+    /// A claim that waits for its first pod.
+    pub fn new_claim(
+        &self,
+        name: ClaimName,
+        vswitch: u64,
+        addresses: &[IpAddr],
+        policy: Policy,
+        revision: u64,
+    ) -> Kept {
+        Kept {
+            name,
+            vswitch,
+            addresses: addresses.to_vec(),
+            policy,
+            holder: None,
+            settled: self.now,
+            release: None,
+            generation: revision,
+            is_used: false,
+            is_by_add: false,
+            is_policy_assumed: false,
+        }
+    }
+
+    pub fn create_claim(&mut self, create: &CreateClaim, next: u64) -> Answer {
+        self.check_new(&create.name, create.policy)?;
+        let (vswitch, addresses) = (create.vswitch.0, &create.addresses);
+        let mut claim =
+            self.new_claim(create.name.clone(), vswitch, addresses, create.policy, next);
+        let is_meant = |pod: &&Sandbox| {
+            pod.claim.is_none() && pod.bind.vswitch.0 == vswitch && pod.bind.addresses == *addresses
+        };
+        match self.running_owner(&create.name).filter(is_meant).cloned() {
+            Some(pod) => {
+                self.available()?;
+                claim.give_to(&pod.bind.key, pod.generation);
+                self.sandboxes.get_mut(&pod.bind.key).expect("found").claim = Some(next);
+            }
+            None => self.keep(vswitch, next, addresses)?,
+        }
+        self.claims.insert(next, claim);
+        Ok(Said::Done)
+    }
+
+    /// The only sandbox that a claim of this name is named after. If a pod has a single interface,
+    /// the pod's plain name stands for it.
+    fn running_owner(&self, name: &ClaimName) -> Option<&Sandbox> {
+        let pod = name.pod()?;
+        let mut found = Vec::from_iter(self.sandboxes.values());
+        found.retain(|row| row.bind.pod.name == *pod);
+        if found.len() != 1 || !matches!(name.identity, ClaimIdentity::Pod(_)) {
+            found.retain(|row| Self::own_name(&row.bind) == *name);
+        }
+        found.pop().filter(|_| found.is_empty())
+    }
+
+    /// The claim that is named after the interface must be used. An added interface is excused if
+    /// that claim is of another vSwitch, or another interface of its sandbox has it.
+    fn must_use_own_claim(&self, bind: &Bind) -> bool {
+        let Some(id) = self.id_of(&Self::own_name(bind)) else {
+            return false;
+        };
+        let claim = &self.claims[&id];
+        let is_siblings = claim.holder.as_ref().is_some_and(|key| {
+            key.container == bind.key.container && key.interface != bind.key.interface
+        });
+        bind.key.interface.as_str() == "eth0" || claim.vswitch == bind.vswitch.0 && !is_siblings
     }
 
     /// What a bind names that several pods may have, and the policy if it is made by it.
@@ -100,15 +171,16 @@ impl Model {
         ended: &mut Vec<AttachmentKey>,
     ) -> Result<(), &'static str> {
         let own = Self::own_name(bind);
-        let exists = self.claims.values().any(|claim| claim.name == own);
+        let has_own = self.must_use_own_claim(bind);
         let id = match &bind.claim {
-            BindClaim::None | BindClaim::New { .. } if exists => return Err("Taken"),
+            BindClaim::None if has_own => return Err("Taken"),
+            BindClaim::New { .. } if self.id_of(&own).is_some() => return Err("Taken"),
             BindClaim::None => return Ok(()),
             BindClaim::New { name, .. } if *name != own => return Err("Invalid"),
             BindClaim::New { .. } => return Ok(()),
             BindClaim::Existing(id) | BindClaim::Elsewhere(id) => id.0,
             BindClaim::Owned { .. } | BindClaim::Standby { .. } => unreachable!("not generated"),
-            BindClaim::Slot { .. } | BindClaim::Key { .. } if exists => return Err("Taken"),
+            BindClaim::Slot { .. } | BindClaim::Key { .. } if has_own => return Err("Taken"),
             BindClaim::Slot { .. } | BindClaim::Key { .. } => {
                 match self.shared(bind)?.and_then(|(name, _)| self.id_of(&name)) {
                     Some(id) => id,
@@ -171,11 +243,11 @@ impl Model {
         let claim = self.claims.get_mut(&id).expect("listed");
         if claim.policy != policy && claim.holder.is_none() {
             claim.release = match policy {
-                Policy::Ttl { ttl_ms } => Some(now + ttl_ms),
+                Policy::Ttl { ttl_ms } if claim.is_used => Some(now + ttl_ms),
                 _ => None,
             };
         }
-        claim.policy = policy;
+        (claim.policy, claim.is_policy_assumed) = (policy, false);
     }
 
     fn keep(&mut self, vswitch: u64, id: u64, addresses: &[IpAddr]) -> Result<(), &'static str> {
@@ -209,8 +281,12 @@ impl Model {
             return Err("Invalid");
         }
         for other in &self.templates {
-            let is_changed = other.workload != row.workload || other.vswitch != row.vswitch;
-            let is_second = other.workload == row.workload;
+            let mut slots =
+                (0..other.slots).filter_map(|number| self.id_of(&other.name.slot(number)));
+            let is_in_use = slots.any(|id| self.claims[&id].holder.is_some());
+            let is_changed =
+                other.workload != row.workload && is_in_use || other.vswitch != row.vswitch;
+            let is_second = other.workload == row.workload && other.vswitch == row.vswitch;
             if (other.name == row.name && is_changed) || (other.name != row.name && is_second) {
                 return Err("Invalid");
             }
@@ -244,15 +320,7 @@ impl Model {
             let id = next + ((place as u64) << 56);
             let addresses = &given[place * width..(place + 1) * width];
             self.keep(vswitch, id, addresses)?;
-            let claim = Kept {
-                name,
-                vswitch,
-                addresses: addresses.to_vec(),
-                policy: row.policy,
-                holder: None,
-                settled: self.now,
-                release: None,
-            };
+            let claim = self.new_claim(name, vswitch, addresses, row.policy, next);
             self.claims.insert(id, claim);
         }
         Ok(Said::Done)
@@ -279,6 +347,7 @@ impl Model {
         }
         let now = self.now;
         let claim = self.claims.get_mut(&id).expect("found");
+        claim.is_by_add &= extend.policy.is_none();
         if let Some(for_ms) = extend.for_ms {
             if !matches!(claim.policy, Policy::Ttl { .. }) || claim.holder.is_some() {
                 return Err("Invalid");
@@ -303,7 +372,10 @@ impl Model {
             self.end(key, 0, false);
             self.bury(key, &holder.boot, holder.invoked_at_ms);
         }
-        self.claims.get_mut(&id).expect("found").name = transfer.to.clone();
+        // It waits for the first pod of its new owner.
+        let claim = self.claims.get_mut(&id).expect("found");
+        (claim.name, claim.release) = (transfer.to.clone(), None);
+        (claim.is_used, claim.is_by_add, claim.is_policy_assumed) = (false, false, false);
         Ok(Said::Done)
     }
 
@@ -320,7 +392,7 @@ impl Model {
         self.cool(claim.vswitch, &claim.addresses);
         self.keep(moved.vswitch.0, id, &moved.addresses)?;
         let claim = self.claims.get_mut(&id).expect("found");
-        claim.vswitch = moved.vswitch.0;
+        (claim.vswitch, claim.is_by_add) = (moved.vswitch.0, false);
         claim.addresses.clone_from(&moved.addresses);
         Ok(Said::Done)
     }

@@ -2,11 +2,12 @@
 
 use super::claims;
 use super::naive::{Model, Place};
+use super::strays;
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::{BOUND_AHEAD, Policy, RecoveryKind};
-use berth_domain::version::V4;
+use berth_domain::version::supported_versions;
 use std::net::IpAddr;
 
 /// What a case is made of: kind of command and bytes for its fields.
@@ -51,7 +52,9 @@ impl Generator {
             205..=224 if model.is_recovering() => self.confirm_node(raw, model),
             100 => Self::vswitch(a),
             101 => Self::node(raw),
-            102 => Command::SetClusterVersion(SetClusterVersion { to: V4 }),
+            102 => Command::SetClusterVersion(SetClusterVersion {
+                to: supported_versions().highest,
+            }),
             103 => Self::session(raw, model),
             0..=71 => Command::Bind(self.bind(raw, model)),
             72..=75 => Command::Bind(self.bind_asked(raw, model)),
@@ -200,7 +203,12 @@ impl Generator {
         let most = if admin && b < 250 { 0 } else { f % 7 };
         for place in 0..most {
             let byte = [c, d, e][usize::from(place % 3)].wrapping_add(place.wrapping_mul(53));
-            let item = self.live(node, byte, g.wrapping_add(byte), model);
+            let item = self
+                .live(node, byte, g.wrapping_add(byte), model)
+                .map(|live| Live {
+                    bind: strays::remembered(&live, f.wrapping_add(place.wrapping_mul(29)), model),
+                    ..live
+                });
             let twice = |item: &Live| live.iter().any(|other: &Live| other.key == item.key);
             live.extend(item.filter(|live| e > 240 || !twice(live)));
         }
@@ -463,7 +471,18 @@ impl Generator {
         })
     }
 
-    fn claim(&self, [_, a, b, c, _, _, _, g, ..]: Raw, model: &Model) -> Command {
+    /// With free addresses, or with those of a running pod.
+    fn claim(&self, [_, a, b, c, d, _, _, g, ..]: Raw, model: &Model) -> Command {
+        let running = Vec::from_iter(model.sandboxes.values());
+        if let Some(pod) = one(&running, a).filter(|_| d < 80) {
+            return Command::CreateClaim(CreateClaim {
+                name: Model::own_name(&pod.bind),
+                vswitch: pod.bind.vswitch,
+                addresses: pod.bind.addresses.clone(),
+                policy: policy(c),
+                security_groups: Vec::new(),
+            });
+        }
         let vswitch = some_vswitch(a, model);
         Command::CreateClaim(CreateClaim {
             name: ClaimName {

@@ -42,7 +42,10 @@ impl Model {
                 Ok(Said::Bound(created, addresses)) => bound.push((created, addresses)),
                 _ => return Err("NotAll"),
             }
-            next += u64::from(!self.same_rows(&was));
+            if !self.same_rows(&was) {
+                self.revision = next;
+                next += 1;
+            }
         }
         Ok(Said::AllBound(bound))
     }

@@ -4,10 +4,10 @@ use super::claims::asked;
 use super::interfaces::{asked_by, is_of_its_pod};
 use super::lending::Word as By;
 use super::sessions::Spoken;
-use berth_domain::Ledger;
+use super::strays::{StrayKey, Strayed};
 use berth_domain::command::*;
 use berth_domain::id::*;
-use berth_domain::row::{AddressState, ClaimState, ClaimTemplate, Policy};
+use berth_domain::row::{ClaimTemplate, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -37,19 +37,11 @@ pub enum Place {
     Quarantined,
 }
 
-/// A sandbox that lives with addresses not its own.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Strayed {
-    pub boot: BootId,
-    pub invoked: u64,
-    pub pod: ClaimName,
-    pub addresses: Vec<IpAddr>,
-    pub since: u64,
-}
-
 /// The last recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
+    /// The last revision of the data that were recovered.
+    pub follows: u64,
     pub began: u64,
     pub waiting: BTreeSet<u64>,
 }
@@ -70,11 +62,21 @@ pub struct Kept {
     pub holder: Option<AttachmentKey>,
     pub settled: u64,
     pub release: Option<u64>,
+    /// The generation of its last holder, or the revision that created it.
+    pub generation: u64,
+    /// A pod of its present owner has had it. Until then no policy deletes it.
+    pub is_used: bool,
+    /// An ADD created it, and no command has set its policy, owner or addresses since.
+    pub is_by_add: bool,
+    /// A recovery created it with a policy that may only be a default.
+    pub is_policy_assumed: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     pub now: u64,
+    /// The revision that the command, or its latest step, takes if it changes something.
+    pub revision: u64,
     pub vswitches: BTreeMap<u64, CreateVSwitch>,
     pub nodes: BTreeMap<u64, RegisterNode>,
     pub places: BTreeMap<IpAddr, Place>,
@@ -83,11 +85,18 @@ pub struct Model {
     /// Key → boot, invoked, expires.
     pub tombstones: BTreeMap<AttachmentKey, (BootId, u64, u64)>,
     pub requests: BTreeMap<RequestId, (Command, Said, u64)>,
-    pub strays: BTreeMap<(AttachmentKey, u64), Strayed>,
+    pub strays: BTreeMap<StrayKey, Strayed>,
     pub recovery: Recovered,
     pub cluster: Option<ClusterId>,
     pub sessions: BTreeMap<u64, Spoken>,
     pub templates: Vec<ClaimTemplate>,
+}
+
+impl Kept {
+    pub fn give_to(&mut self, holder: &AttachmentKey, generation: u64) {
+        (self.holder, self.release) = (Some(holder.clone()), None);
+        (self.generation, self.is_used) = (generation, true);
+    }
 }
 
 pub type Answer = Result<Said, &'static str>;
@@ -104,6 +113,7 @@ impl Model {
                 Said::Refused("Invalid")
             };
         }
+        self.revision = next.0;
         let before = self.clone();
         let said = match self.decide(&proposal.command, next.0) {
             Ok(said) => said,
@@ -116,6 +126,7 @@ impl Model {
             let row = (proposal.command.clone(), said.clone(), self.now + 600_000);
             self.requests.insert(proposal.request_id.clone(), row);
         }
+        self.resolve_strays(&before);
         said
     }
 
@@ -124,12 +135,14 @@ impl Model {
             "{:?}",
             Self {
                 now: 0,
+                revision: 0,
                 ..self.clone()
             }
         ) == format!(
             "{:?}",
             Self {
                 now: 0,
+                revision: 0,
                 ..other.clone()
             }
         )
@@ -307,35 +320,17 @@ impl Model {
         matches!(self.places.get(&address), None | Some(Place::Free(_)))
     }
 
-    fn create_claim(&mut self, command: &CreateClaim, next: u64) -> Answer {
-        self.check_new(&command.name, command.policy)?;
-        self.families(command.vswitch.0, &command.addresses)?;
-        for address in &command.addresses {
-            self.given(command.vswitch.0, *address)?;
-            if !self.is_free(*address) {
-                return Err("AddressInUse");
-            }
-            self.available()?;
-            self.places.insert(*address, Place::Held(next));
-        }
-        let claim = Kept {
-            name: command.name.clone(),
-            vswitch: command.vswitch.0,
-            addresses: command.addresses.clone(),
-            policy: command.policy,
-            holder: None,
-            settled: self.now,
-            release: None,
-        };
-        self.claims.insert(next, claim);
-        Ok(Said::Done)
-    }
-
     fn delete_claim(&mut self, command: &DeleteClaim) -> Answer {
         let claim = self.claims.get(&command.claim.0).ok_or("NotFound")?.clone();
         let is_slot = matches!(claim.name.identity, ClaimIdentity::Slot { .. });
         if is_slot && !command.policy_fired {
             return Err("Invalid");
+        }
+        let may_fire = matches!(claim.policy, Policy::Delete | Policy::OnScaleDown)
+            && claim.is_used
+            && !self.is_recovering();
+        if command.policy_fired && !may_fire {
+            return Ok(Said::Done);
         }
         if let Some(key) = &claim.holder {
             if !command.override_holder || command.policy_fired {
@@ -447,7 +442,7 @@ impl Model {
                     let used = |at: &IpAddr| {
                         others
                             .clone()
-                            .any(|(_, stray)| stray.addresses.contains(at))
+                            .any(|(_, stray)| stray.live.addresses.contains(at))
                     };
                     if old.bind.addresses.iter().any(used) {
                         return Err("HeldByLiveHolder");
@@ -565,20 +560,14 @@ impl Model {
             (Some(id), _) => {
                 self.leave(id, bind.vswitch.0);
                 let claim = self.claims.get_mut(&id).expect("checked");
-                (claim.holder, claim.release) = (Some((*bind.key).clone()), None);
+                claim.give_to(&bind.key, next);
                 (claim.vswitch, claim.addresses) = (bind.vswitch.0, bind.addresses.clone());
                 Ok(Some(id))
             }
             (None, Some((name, policy))) => {
-                let claim = Kept {
-                    name,
-                    vswitch: bind.vswitch.0,
-                    addresses: bind.addresses.clone(),
-                    policy,
-                    holder: Some((*bind.key).clone()),
-                    settled: 0,
-                    release: None,
-                };
+                let mut claim = self.new_claim(name, bind.vswitch.0, &bind.addresses, policy, next);
+                claim.give_to(&bind.key, next);
+                claim.is_by_add = true;
                 self.claims.insert(next, claim);
                 Ok(Some(next))
             }
@@ -594,13 +583,14 @@ impl Model {
         let Some(id) = sandbox.claim else {
             return self.cool(vswitch, &addresses);
         };
+        let settled = self.settled_after(settle);
         let claim = self.claims.get_mut(&id).expect("its claim");
         if claim.policy == Policy::Delete && pod_gone {
             self.claims.remove(&id);
             return self.cool(vswitch, &addresses);
         }
         claim.holder = None;
-        claim.settled = self.now + settle;
+        claim.settled = settled;
         claim.release = match claim.policy {
             Policy::Ttl { ttl_ms } => Some(self.now + ttl_ms),
             _ => None,
@@ -692,101 +682,6 @@ impl Model {
         self.tombstones.retain(|_, (.., at)| *at > now);
         self.requests.retain(|_, (.., at)| *at > now);
         Said::Rows(rows + (before - self.tombstones.len() - self.requests.len()) as u32)
-    }
-
-    /// Every row of the ledger is this model's, and the other way round.
-    pub fn compare(&self, ledger: &Ledger) {
-        let mut places = BTreeMap::new();
-        for vswitch in ledger.vswitches() {
-            for (address, state) in ledger.addresses(vswitch.id) {
-                places.insert(address, reduced(state));
-            }
-        }
-        assert_eq!(places, self.places, "addresses");
-        assert_eq!(
-            ledger.allocations_len(),
-            self.sandboxes.len(),
-            "allocations"
-        );
-        for (key, sandbox) in &self.sandboxes {
-            let row = ledger.allocation(key).expect("allocation");
-            let found = (
-                row.generation.0,
-                row.claim.map(|id| id.0),
-                &row.addresses,
-                row.node,
-                row.invoked_at_ms,
-            );
-            let bind = &sandbox.bind;
-            let expected = (
-                sandbox.generation,
-                sandbox.claim,
-                &bind.addresses,
-                bind.node,
-                bind.invoked_at_ms,
-            );
-            assert_eq!(found, expected, "{key}");
-        }
-        let claims: Vec<_> = ledger.claims().map(|claim| claim.id.0).collect();
-        assert_eq!(
-            claims,
-            self.claims.keys().copied().collect::<Vec<_>>(),
-            "claims"
-        );
-        for claim in ledger.claims() {
-            let kept = &self.claims[&claim.id.0];
-            let state = match &claim.state {
-                ClaimState::Bound { key, .. } => (Some((**key).clone()), kept.settled, None),
-                ClaimState::Held {
-                    settled_at_ms,
-                    release_at_ms,
-                    ..
-                } => (None, *settled_at_ms, *release_at_ms),
-            };
-            assert_eq!(
-                state,
-                (kept.holder.clone(), kept.settled, kept.release),
-                "{}",
-                claim.name
-            );
-            let found = (&claim.name, &claim.addresses, claim.policy);
-            assert_eq!(found, (&kept.name, &kept.addresses, kept.policy));
-        }
-        let templates: BTreeSet<String> = { ledger.claim_templates() }
-            .map(|row| format!("{row:?}"))
-            .collect();
-        let expected = self.templates.iter().map(|row| format!("{row:?}"));
-        assert_eq!(templates, expected.collect(), "claim templates");
-        let nodes: Vec<_> = ledger.nodes().map(|node| node.id.0).collect();
-        assert_eq!(
-            nodes,
-            self.nodes.keys().copied().collect::<Vec<_>>(),
-            "nodes"
-        );
-        for key in self.tombstones.keys() {
-            let row = ledger.tombstone(key).expect("tombstone");
-            let found = (row.boot.clone(), row.invoked_at_ms, row.expires_at_ms);
-            assert_eq!(found, self.tombstones[key], "{key}");
-        }
-        assert_eq!(ledger.sizes().tombstones, self.tombstones.len());
-        assert_eq!(ledger.sizes().requests, self.requests.len());
-        self.compare_recovery(ledger);
-        self.compare_sessions(ledger);
-    }
-}
-
-fn reduced(state: AddressState) -> Place {
-    match state {
-        AddressState::Free { since } => Place::Free(since.0),
-        AddressState::Idle { node, .. } => Place::Idle(node.0),
-        AddressState::Lent { node, since, .. } => Place::Lent(node.0, since.0),
-        AddressState::Bound { key, .. } => Place::Bound((*key).clone()),
-        AddressState::Cooling { until_ms, .. } => Place::Cooling(until_ms),
-        AddressState::Answered { until_ms, .. } => Place::Foreign(until_ms),
-        AddressState::Held { claim, .. } => Place::Held(claim.0),
-        AddressState::Disputed { claim } => Place::Disputed(claim.0),
-        AddressState::Quarantined { .. } => Place::Quarantined,
-        other => panic!("no command makes {other:?}"),
     }
 }
 

@@ -1,11 +1,12 @@
 //! The naive model's part for what comes after a restore.
 
 use super::claims::is_for;
-use super::naive::{Model, Place, Said, Sandbox, Strayed};
+use super::naive::{Model, Place, Said, Sandbox};
+use super::strays::{StrayKey, Strayed};
 use berth_domain::Ledger;
 use berth_domain::command::*;
 use berth_domain::id::*;
-use berth_domain::row::{Policy, UNKNOWN_PARAMETERS};
+use berth_domain::row::{Policy, ReportedBind, UNKNOWN_PARAMETERS};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -24,6 +25,14 @@ pub fn own_claim(key: &AttachmentKey, pod: &PodIdentity) -> ClaimName {
     }
 }
 
+/// What the sandboxes of one report have come to so far.
+#[derive(Default)]
+struct Reported {
+    touched: BTreeSet<IpAddr>,
+    fitting: u32,
+    unfit: u32,
+}
+
 impl Model {
     pub fn is_recovering(&self) -> bool {
         !self.recovery.waiting.is_empty()
@@ -37,10 +46,16 @@ impl Model {
         }
     }
 
+    /// When a claim's next pod may start. During a recovery it always waits, because the backup may
+    /// not know the last holder.
+    pub fn settled_after(&self, settle: u64) -> u64 {
+        self.now + if self.is_recovering() { 2_000 } else { settle }
+    }
+
     pub fn contested(&self, address: IpAddr) -> bool {
         self.strays
             .values()
-            .any(|stray| stray.addresses.contains(&address))
+            .any(|stray| stray.live.addresses.contains(&address))
     }
 
     pub fn recover(&mut self, command: &Recover, next: u64) -> Result<Said, &'static str> {
@@ -57,6 +72,7 @@ impl Model {
             }
         }
         self.strays.clear();
+        self.recovery.follows = next - command.revision_jump - 1;
         self.recovery.began = next;
         self.recovery.waiting = self.nodes.keys().copied().collect();
         if command.unknown_nodes {
@@ -82,75 +98,129 @@ impl Model {
         if command.live.iter().any(|live| ended.contains(&live.boot)) {
             return Err("SessionOver");
         }
-        if !self.recovery.waiting.remove(&node) {
-            let waiting = self.recovery.waiting.len() as u32;
-            return Ok(Said::Confirmed(0, 0, waiting));
+        let mut report = Reported::default();
+        let session = self.sessions.get(&node);
+        let has_session = session.is_some_and(|row| row.epoch > self.recovery.began);
+        if self.recovery.waiting.contains(&node) {
+            self.take_report(command, &mut report, next);
+            self.recovery.waiting.remove(&node);
+        } else if self.recovery.began > 0 && !has_session {
+            self.take_late_report(command, &mut report, next);
         }
-        let was = self.clone();
-        let mut touched: BTreeSet<IpAddr> = BTreeSet::new();
-        let (mut adopted, mut unfit, mut leaving) = (0, Vec::new(), Vec::new());
-        for live in &command.live {
-            let known = was
-                .sandboxes
-                .get(&live.key)
-                .is_some_and(|own| own.bind.node.0 == node && own.bind.addresses == live.addresses);
-            let buried = was
-                .tombstones
-                .get(&live.key)
-                .is_some_and(|(boot, at, _)| *boot == live.boot && *at >= live.invoked_at_ms);
-            if known {
-                continue;
-            }
-            if buried {
+        let waiting = self.recovery.waiting.len() as u32;
+        Ok(Said::Confirmed(report.fitting, report.unfit, waiting))
+    }
+
+    fn take_report(&mut self, command: &ConfirmNode, report: &mut Reported, next: u64) {
+        let (node, was) = (command.node.0, self.clone());
+        let keys: BTreeSet<_> = command.live.iter().map(|live| &live.key).collect();
+        let (mut strays, mut leaving) = (Vec::new(), Vec::new());
+        for live in command.live.iter().filter(|live| !was.is_known(node, live)) {
+            if was.is_buried(live) {
                 leaving.push(live);
                 continue;
             }
-            match was.fit(node, live, &keys, &touched) {
-                Some((vswitch, claim, gone)) => {
-                    let number =
-                        self.recovery.began - 1 - (next - self.recovery.began) * LIVE_MAX - adopted;
-                    touched.extend(&live.addresses);
+            // Another node may report a later holder of a static address.
+            let may_be_static = |bind: &ReportedBind| {
+                bind.claim.is_some() || bind.generation == ReportedBind::OLDEST
+            };
+            match was.fit(node, live, &keys, &report.touched) {
+                Some((vswitch, None, gone)) if !live.bind.as_ref().is_some_and(may_be_static) => {
+                    report.touched.extend(&live.addresses);
                     for key in gone {
-                        touched.extend(&self.sandboxes[&key].bind.addresses);
+                        report.touched.extend(&self.sandboxes[&key].bind.addresses);
                         self.end(&key, 0, false);
                     }
-                    self.adopt((node, number), live, vswitch, claim);
-                    adopted += 1;
+                    self.adopt(
+                        (node, self.next_generation(report, next)),
+                        live,
+                        vswitch,
+                        None,
+                    );
+                    report.fitting += 1;
                 }
-                None => unfit.push(live),
+                fit => strays.push((live, fit.is_some())),
             }
         }
-        for live in &unfit {
-            self.strays.insert(
-                (live.key.clone(), node),
-                Strayed {
-                    boot: live.boot.clone(),
-                    invoked: live.invoked_at_ms,
-                    pod: own_claim(&live.key, &live.pod),
-                    addresses: live.addresses.clone(),
-                    since: next,
-                },
-            );
-            for address in &live.addresses {
-                touched.insert(*address);
-                self.contest(*address);
+        for (key, sandbox) in &was.sandboxes {
+            let is_unreported = sandbox.bind.node.0 == node && !keys.contains(key);
+            if is_unreported && command.word == Word::Report {
+                report.touched.extend(&sandbox.bind.addresses);
+                self.end(key, 0, false);
             }
+        }
+        for (live, fits) in strays {
+            self.add_stray(node, live, fits, report, next);
         }
         for live in leaving {
             let own = own_claim(&live.key, &live.pod);
-            let untouched = live.addresses.to_vec();
-            for address in untouched.into_iter().filter(|at| !touched.contains(at)) {
-                self.let_rest(address, &own);
+            for address in live
+                .addresses
+                .iter()
+                .filter(|at| !report.touched.contains(*at))
+            {
+                self.let_rest(*address, &own);
             }
         }
         for (address, place) in &mut self.places {
             let warm = matches!(place, Place::Idle(at) | Place::Lent(at, _) if *at == node);
-            if warm && !touched.contains(address) {
+            if warm && !report.touched.contains(address) {
                 *place = Place::Free(next);
             }
         }
-        let waiting = self.recovery.waiting.len() as u32;
-        Ok(Said::Confirmed(adopted as u32, unfit.len() as u32, waiting))
+    }
+
+    /// A report that nobody waits for only adds strays, and only those whose agent knows their bind.
+    fn take_late_report(&mut self, command: &ConfirmNode, report: &mut Reported, next: u64) {
+        let (node, was) = (command.node.0, self.clone());
+        let keys: BTreeSet<_> = command.live.iter().map(|live| &live.key).collect();
+        for live in command.live.iter().filter(|live| live.bind.is_some()) {
+            let is_stray = was.strays.contains_key(&(live.key.clone(), node));
+            if !is_stray && !was.is_known(node, live) && !was.is_buried(live) {
+                let fits = was.fit(node, live, &keys, &report.touched).is_some();
+                self.add_stray(node, live, fits, report, next);
+            }
+        }
+    }
+
+    fn is_known(&self, node: u64, live: &Live) -> bool {
+        let own = self.sandboxes.get(&live.key);
+        own.is_some_and(|own| own.bind.node.0 == node && own.bind.addresses == live.addresses)
+    }
+
+    /// Its DEL has overtaken the report.
+    fn is_buried(&self, live: &Live) -> bool {
+        let tombstone = self.tombstones.get(&live.key);
+        tombstone.is_some_and(|(boot, at, _)| *boot == live.boot && *at >= live.invoked_at_ms)
+    }
+
+    /// Reported sandboxes count down through the revisions that the recovery has skipped.
+    fn next_generation(&self, report: &Reported, next: u64) -> u64 {
+        let began = self.recovery.began;
+        began - 1 - (next - began) * LIVE_MAX - u64::from(report.fitting + report.unfit)
+    }
+
+    fn add_stray(&mut self, node: u64, live: &Live, fits: bool, report: &mut Reported, next: u64) {
+        let stray = Strayed {
+            live: live.clone(),
+            since: next,
+            generation: self.next_generation(report, next),
+        };
+        self.strays.insert((live.key.clone(), node), stray);
+        for address in &live.addresses {
+            report.touched.insert(*address);
+            self.contest(*address);
+        }
+        report.fitting += u32::from(fits);
+        report.unfit += u32::from(!fits);
+    }
+
+    /// The vSwitch of which these addresses are a complete set.
+    pub fn vswitch_of(&self, addresses: &[IpAddr]) -> Option<u64> {
+        self.vswitches.keys().copied().find(|id| {
+            let usable = self.usable(*id);
+            self.families(*id, addresses).is_ok() && addresses.iter().all(|at| usable.contains(at))
+        })
     }
 
     /// The sandbox is leaving: its address rests, or its claim settles; its own claim is held from now.
@@ -171,20 +241,21 @@ impl Model {
             }
             Some(Place::Held(id)) => {
                 let id = *id;
-                self.settle(id, &[own], 2_000);
+                self.settle(id, std::slice::from_ref(own), 2_000);
             }
             Some(_) => {}
         }
     }
 
-    fn settle(&mut self, id: u64, gone: &[&ClaimName], settle: u64) {
+    fn settle(&mut self, id: u64, gone: &[ClaimName], settle: u64) {
+        let settled = self.settled_after(settle);
         let claim = self.claims.get_mut(&id).expect("its claim");
-        claim.settled = claim.settled.max(self.now + settle);
-        if let (true, Policy::Ttl { ttl_ms }) = (
-            gone.iter().any(|own| is_for(&claim.name, own)),
-            claim.policy,
-        ) {
-            claim.release = Some(self.now + ttl_ms);
+        claim.settled = claim.settled.max(settled);
+        if gone.iter().any(|own| is_for(&claim.name, own)) {
+            claim.is_used = true;
+            if let Policy::Ttl { ttl_ms } = claim.policy {
+                claim.release = Some(self.now + ttl_ms);
+            }
         }
     }
 
@@ -196,20 +267,7 @@ impl Model {
         named: &BTreeSet<&AttachmentKey>,
         touched: &BTreeSet<IpAddr>,
     ) -> Option<(u64, Option<u64>, Vec<AttachmentKey>)> {
-        let mut vswitches = self.vswitches.keys().copied();
-        let vswitch = vswitches.find(|id| self.usable(*id).contains(&live.addresses[0]))?;
-        let usable = self.usable(vswitch);
-        let row = &self.vswitches[&vswitch];
-        let given: Vec<bool> = live.addresses.iter().map(IpAddr::is_ipv4).collect();
-        let wanted: Vec<bool> = row
-            .ipv4
-            .map(|_| true)
-            .into_iter()
-            .chain(row.ipv6.map(|_| false))
-            .collect();
-        if given != wanted || !live.addresses.iter().all(|at| usable.contains(at)) {
-            return None;
-        }
+        let vswitch = self.vswitch_of(&live.addresses)?;
         let own = |name: &ClaimName| is_for(name, &own_claim(&live.key, &live.pod));
         let mut claims = self.claims.iter();
         let claim = claims.find(|(_, claim)| own(&claim.name) && claim.addresses == live.addresses);
@@ -242,7 +300,7 @@ impl Model {
         Some((vswitch, claim, gone))
     }
 
-    fn adopt(
+    pub fn adopt(
         &mut self,
         (node, generation): (u64, u64),
         live: &Live,
@@ -253,7 +311,7 @@ impl Model {
             self.places.insert(*address, Place::Bound(live.key.clone()));
         }
         if let Some(claim) = claim.and_then(|id| self.claims.get_mut(&id)) {
-            (claim.holder, claim.release) = (Some(live.key.clone()), None);
+            claim.give_to(&live.key, generation);
         }
         let bind = Bind {
             key: live.key.clone().into(),
@@ -295,10 +353,7 @@ impl Model {
         }
     }
 
-    pub fn strays_named(
-        &self,
-        release: &Release,
-    ) -> Result<Vec<(AttachmentKey, u64)>, &'static str> {
+    pub fn strays_named(&self, release: &Release) -> Result<Vec<StrayKey>, &'static str> {
         let of_key: Vec<_> = self
             .strays
             .iter()
@@ -312,15 +367,15 @@ impl Model {
         if !of_key.is_empty() && unnamed && must_name {
             return Err("Invalid");
         }
-        let ends = |((_, node), stray): &(&(AttachmentKey, u64), &Strayed)| match release.generation
-        {
-            Some(named) => named.0 == stray.since,
+        let ends = |((_, node), stray): &(&StrayKey, &Strayed)| match release.generation {
+            Some(named) => [stray.since, stray.generation].contains(&named.0),
             None => {
                 matches!(
                     release.proof,
                     Proof::Del | Proof::LinkGone { .. } | Proof::Answered { .. }
                 ) && [0, *node].contains(&release.node.0)
-                    && (release.boot != stray.boot || stray.invoked <= release.invoked_at_ms)
+                    && (release.boot != stray.live.boot
+                        || stray.live.invoked_at_ms <= release.invoked_at_ms)
             }
         };
         Ok(of_key
@@ -330,12 +385,12 @@ impl Model {
             .collect())
     }
 
-    pub fn end_strays(&mut self, places: &[(AttachmentKey, u64)], settle: u64) {
+    pub fn end_strays(&mut self, places: &[StrayKey], settle: u64) {
         let strays = places
             .iter()
             .map(|place| self.strays.remove(place).expect("listed"));
         let strays: Vec<Strayed> = strays.collect();
-        let addresses = strays.iter().flat_map(|stray| stray.addresses.clone());
+        let addresses = strays.iter().flat_map(|stray| stray.live.addresses.clone());
         let addresses: BTreeSet<IpAddr> = addresses.collect();
         for address in addresses {
             if self.contested(address) {
@@ -353,10 +408,11 @@ impl Model {
                     let id = *id;
                     self.places.insert(address, Place::Held(id));
                     let claimed = self.claims[&id].addresses.clone();
-                    let used =
-                        |stray: &&Strayed| stray.addresses.iter().any(|at| claimed.contains(at));
-                    let pods: Vec<&ClaimName> =
-                        strays.iter().filter(used).map(|stray| &stray.pod).collect();
+                    let used = |stray: &&Strayed| {
+                        stray.live.addresses.iter().any(|at| claimed.contains(at))
+                    };
+                    let pods: Vec<ClaimName> =
+                        strays.iter().filter(used).map(Strayed::own_claim).collect();
                     self.settle(id, &pods, settle);
                 }
                 _ => {}
@@ -376,12 +432,14 @@ impl Model {
         let strays: Vec<_> = ledger
             .strays()
             .map(|row| {
+                let live = Live {
+                    bind: row.bind().cloned(),
+                    ..Live::from(&row.allocation())
+                };
                 let stray = Strayed {
-                    boot: row.boot.clone(),
-                    invoked: row.invoked_at_ms,
-                    pod: own_claim(&row.key, &row.pod),
-                    addresses: row.addresses.clone(),
+                    live,
                     since: row.since.0,
+                    generation: row.generation().0,
                 };
                 (((*row.key).clone(), row.node.0), stray)
             })

@@ -19,6 +19,11 @@ pub struct Spoken {
     pub ended: Vec<BootId>,
 }
 
+/// The revision that created a claim. The top byte of its ID numbers the claims of one command.
+fn revision_of(claim: u64) -> u64 {
+    claim % (1 << 56)
+}
+
 impl Model {
     /// Open, and not of before a recovery.
     pub fn speaks(&self, node: u64) -> Option<&Spoken> {
@@ -44,8 +49,15 @@ impl Model {
         if let Some(row) = self.speaks(node).filter(|row| row.boot == open.boot) {
             let told = row.fenced.max(row.epoch);
             let is_new = |vswitch: (&u64, &CreateVSwitch)| vswitch.1.lease && *vswitch.0 > told;
-            let matters =
-                row.fenced == 0 || row.fences.is_some() && self.vswitches.iter().any(is_new);
+            let became_static = |pod: &Sandbox| {
+                let claimed = pod.claim.map_or(0, revision_of);
+                pod.bind.node == open.node
+                    && claimed > told.max(pod.generation)
+                    && self.vswitches[&pod.bind.vswitch.0].lease
+            };
+            let has_news =
+                self.vswitches.iter().any(is_new) || self.sandboxes.values().any(became_static);
+            let matters = row.fenced == 0 || row.fences.is_some() && has_news;
             let row = self.sessions.get_mut(&node).expect("it speaks");
             row.fences = open.fences.then(|| row.fences.unwrap_or(next));
             if !open.fences {
@@ -80,7 +92,7 @@ impl Model {
             self.end(&sandbox.bind.key, 0, false);
         }
         let strays = self.strays.iter();
-        let strays = strays.filter(|((_, at), row)| *at == node && row.boot != open.boot);
+        let strays = strays.filter(|((_, at), row)| *at == node && row.live.boot != open.boot);
         let strays: Vec<_> = strays.map(|(place, _)| place.clone()).collect();
         self.end_strays(&strays, 0);
         let before = self.sessions.get(&node);
@@ -120,7 +132,10 @@ impl Model {
         let last = self.sessions.get(&bind.node.0);
         let own = last.filter(|row| row.boot == bind.boot && row.epoch > self.recovery.began);
         let speaks = own.is_some_and(|row| row.expired.is_none());
-        let fences = own.is_some_and(|row| row.fences.is_some());
+        // The open session of an earlier boot counts too.
+        let fences = own
+            .or(self.speaks(bind.node.0))
+            .is_some_and(|row| row.fences.is_some());
         match bind.session {
             Some(named) if !speaks || own.is_none_or(|row| row.epoch != named.0) => {
                 Err("SessionOver")
@@ -136,11 +151,14 @@ impl Model {
             return false;
         };
         let vswitch = holder.bind.vswitch.0;
-        let through_it = row.fences.is_some_and(|since| holder.generation > since)
-            && vswitch < holder.generation;
-        let was_named = holder.generation <= row.fenced && vswitch <= row.fenced;
-        let is_covered =
-            self.vswitches[&vswitch].lease && row.fences.is_some() && (through_it || was_named);
+        // The agent must have heard of the bind, of its claim and of the vSwitch's fencing.
+        let newest = holder
+            .generation
+            .max(holder.claim.map_or(0, revision_of))
+            .max(vswitch);
+        let through_it = row.fences.is_some_and(|since| holder.generation > since);
+        let has_heard = newest <= row.fenced || through_it && newest == holder.generation;
+        let is_covered = self.vswitches[&vswitch].lease && row.fences.is_some() && has_heard;
         let ended = row.expired.is_some_and(|at| holder.generation < at);
         row.epoch > self.recovery.began && is_covered && ended
     }
