@@ -2,6 +2,8 @@
 //!
 //! Lines that begin with `> ` are asked, the rest is what came of it. After a wanted change:
 //! `cargo xtask regenerate`, and read the difference.
+//!
+//! A session is at the newest cluster version, unless it begins with `found-at` and an older one.
 
 mod language;
 mod session;
@@ -55,6 +57,6 @@ fn sessions() {
 /// Promise (negative control): an answer that is not the one written down shows.
 #[test]
 fn a_wrong_answer_shows() {
-    let text = "> vswitch vsw-a 10.0.0.0/29\nrevision 1: vSwitch 2\n";
+    let text = "> vswitch vsw-a 10.0.0.0/29\nrevision 2: vSwitch 3\n";
     assert_ne!(run(text), text);
 }

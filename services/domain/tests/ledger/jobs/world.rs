@@ -13,7 +13,7 @@ use berth_domain::row::{
     AddressState, CALL_LIFE_MS, Eni, EniKind, EniState, IdleSettings, Job, NO_NODE, Phase, Policy,
     Step, VSwitchChoice, Work,
 };
-use berth_domain::version::V4;
+use berth_domain::version::supported_versions;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -67,7 +67,8 @@ impl World {
             checks: true,
             seen: BTreeSet::new(),
         };
-        let raised = world.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
+        let to = supported_versions().highest;
+        let raised = world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
         raised.expect("raised");
         for (text, ipv4, ipv6) in [
             ("vsw-a", "10.0.0.0/28", None),
@@ -611,6 +612,9 @@ impl World {
             confirmed_dead: true,
         };
         self.apply(Command::RemoveNode(remove)).expect("removed");
+        if self.ledger.jobs().any(|job| job.only_detaches()) {
+            self.seen.insert("a shared ENI outlives its node".into());
+        }
         self.removed += 1;
         self.register(10 + self.removed, addresses_per_eni);
     }
@@ -626,8 +630,11 @@ impl World {
             if !self.note_kept() && self.ledger.jobs().count() == 0 {
                 return;
             }
-            let jobs: Vec<_> = self.ledger.jobs().cloned().collect();
-            for job in jobs {
+            for id in Vec::from_iter(self.ledger.jobs().map(|job| job.id)) {
+                // The report of one job may have ended another one on the same ENI.
+                let Some(job) = self.ledger.job(id).cloned() else {
+                    continue;
+                };
                 // Nobody waits for ever: what a look does not show in time is done once more.
                 let waits = job.step.only_polls();
                 self.work(&job, if waits { Fate::Refused } else { Fate::Done });

@@ -9,6 +9,7 @@ use berth_domain::invariant;
 use berth_domain::ledger::{Cursor, Selection};
 use berth_domain::outcome::{Answer, Outcome};
 use berth_domain::row::{AddressState, Change, ClaimState, Phase};
+use berth_domain::version::{ClusterVersion, supported_versions};
 use std::fmt::Write;
 
 pub struct Session {
@@ -18,12 +19,19 @@ pub struct Session {
 }
 
 impl Session {
+    /// A new cluster at the newest cluster version, which takes revision 1.
     pub fn new() -> Self {
-        Self {
+        Self::at(supported_versions().highest)
+    }
+
+    fn at(version: ClusterVersion) -> Self {
+        let mut session = Self {
             ledger: Ledger::new(name("test", ClusterId::new)),
             now_ms: 0,
             history: Vec::new(),
-        }
+        };
+        session.say(&format!("cluster-version {version}"));
+        session
     }
 
     /// What comes of a line.
@@ -32,6 +40,10 @@ impl Session {
         match (words.plain[0], words.plain.get(1)) {
             ("after", Some(ms)) => {
                 self.now_ms += ms.parse::<u64>().expect("ms");
+                String::new()
+            }
+            ("found-at", Some(version)) => {
+                *self = Self::at(ClusterVersion(version.parse().expect("a version")));
                 String::new()
             }
             ("show", None) => self.show(),
