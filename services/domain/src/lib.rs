@@ -14,6 +14,8 @@ pub mod id;
 pub mod invariant;
 pub mod ledger;
 pub mod lending;
+#[cfg(test)]
+mod old_rules;
 pub mod outcome;
 pub mod plan;
 pub mod planted;
