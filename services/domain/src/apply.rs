@@ -23,6 +23,7 @@ mod delete_node_pool;
 mod delete_pod_networking;
 mod delete_vswitch;
 mod describe_claim;
+mod earmark;
 mod egress;
 mod ending;
 mod expire;
@@ -35,6 +36,7 @@ mod integrity;
 mod lend;
 mod migration;
 mod move_claim;
+mod next_address;
 mod note_claim;
 mod note_clock_step;
 mod note_cloud;
@@ -89,6 +91,7 @@ pub use bind_all::{INTERFACES_MAX, Interface, check_interfaces};
 pub use confirm_node::LIVE_MAX;
 pub(crate) use confirm_node::resolve_stray;
 pub use create_claim::{find_adoptable_allocation, is_adoptable};
+pub use earmark::FORMER_ADDRESSES_MAX;
 pub use egress::{ANNOUNCERS_MAX, check_egress_spec};
 pub(crate) use given::check_in_range;
 pub use given::in_use_error;
@@ -145,6 +148,7 @@ pub(crate) fn decide(context: &Context, proposal: &Proposal) -> Decided {
         auto_assign::set_defaults(context, &proposal.command, &mut decision.changes);
         integrity::enforce(context, &mut decision.changes)?;
         egress::check(context, &proposal.command, &decision.changes)?;
+        earmark::update(context, &proposal.command, &mut decision.changes)?;
         tenants::check(context, &proposal.command, &decision.changes)?;
         Ok(decision)
     })
@@ -209,6 +213,9 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::ExtendClaim(command) => extend_claim::decide(context, command),
         Command::TransferClaim(command) => transfer_claim::decide(context, command),
         Command::MoveClaim(command) => move_claim::decide(context, command),
+        Command::SetNextAddress(command) => next_address::set(context, command),
+        Command::TakeNextAddress(command) => next_address::take(context, command),
+        Command::AwaitAddress(command) => earmark::await_address(context, command),
         Command::NoteClaim(command) => Ok(note_claim::decide(context, command)),
         Command::NoteOwners(command) => Ok(note_owners::decide(context, command)),
         Command::SwitchSandbox(command) => migration::switch(context, command),

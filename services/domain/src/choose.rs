@@ -7,7 +7,9 @@ mod free;
 pub mod node;
 pub mod vswitch;
 
-pub use free::{Shortage, addresses_in_ranges, all_free, complete_sets, free, free_sets};
+pub use free::{
+    Shortage, addresses_in_ranges, all_free, are_within, complete_sets, former_set, free, free_sets,
+};
 pub use node::{Barred, NodeStock};
 pub use vswitch::VSwitchPool;
 

@@ -21,6 +21,7 @@ mod identity;
 mod import;
 mod job;
 mod lend;
+mod next_address;
 mod notes;
 mod pod_networking;
 mod pool;
@@ -45,6 +46,7 @@ pub use identity::{SetNodeCertificate, SetRevoked};
 pub use import::{DescribeClaim, Import, ImportStep};
 pub use job::{AdvanceJob, BeginJob, NoteForeign, Plan, Report};
 pub use lend::{BindLent, Lend};
+pub use next_address::{AwaitAddress, SetNextAddress, TakeNextAddress};
 pub use notes::{Note, NoteVSwitch};
 pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
 pub use pool::{DeleteNodePool, SetNodeGroups, SetNodePool};
@@ -178,6 +180,12 @@ stored! {
         TransferClaim(command: TransferClaim) = 63 hashed 47,
         /// Gives a claim new addresses from another vSwitch.
         MoveClaim(command: MoveClaim) = 64 hashed 48,
+        /// Sets or cancels the address that a claim changes to with its next pod.
+        SetNextAddress(command: SetNextAddress) = 1010 hashed 210,
+        /// Changes a claim to its next address.
+        TakeNextAddress(command: TakeNextAddress) = 1011 hashed 211,
+        /// Earmarks an address that is in use for a claim that does not exist yet.
+        AwaitAddress(command: AwaitAddress) = 1012 hashed 212,
         /// Updates a claim with information that the leader has from Kubernetes or from the
         /// history.
         NoteClaim(command: NoteClaim) = 65 hashed 49,
@@ -616,6 +624,8 @@ pub const NAMES: &[&str] = &[
     "extend-claim",
     "transfer-claim",
     "move-claim",
+    "set-next-address",
+    "await-address",
     "lend",
     "bind-all",
     "import",
@@ -716,7 +726,9 @@ impl Command {
             Self::DeleteClaimTemplate(_) => "delete-claim-template",
             Self::ExtendClaim(_) => "extend-claim",
             Self::TransferClaim(_) => "transfer-claim",
-            Self::MoveClaim(_) => "move-claim",
+            Self::MoveClaim(_) | Self::TakeNextAddress(_) => "move-claim",
+            Self::SetNextAddress(_) => "set-next-address",
+            Self::AwaitAddress(_) => "await-address",
             Self::NoteClaim(_) => "note-claim",
             Self::NoteOwners(_) => "note-owners",
             Self::SwitchSandbox(_) => "switch-sandbox",

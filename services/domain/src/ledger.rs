@@ -11,6 +11,7 @@ pub(crate) mod claims;
 mod cloud_gate;
 mod copy;
 mod counts;
+mod earmarks;
 pub(crate) mod enis;
 mod handover;
 mod identities;
@@ -41,6 +42,7 @@ mod warm;
 
 pub use cloud_gate::CloudGate;
 pub use counts::{Counts, FamilyCounts};
+pub use earmarks::Earmarks;
 pub use identities::Identities;
 pub use nodes::{NodeAddressCounts, NodeUsage};
 pub use page::{Cursor, Page, Selection};
@@ -90,6 +92,7 @@ pub struct Ledger {
     pub(crate) attachments: attachments::Attachments,
     pub(crate) enis: enis::Enis,
     pub(crate) claims: claims::Claims,
+    earmarks: Earmarks,
     pub(crate) requests: requests::Requests,
     members: Arc<BTreeMap<MemberId, Arc<Member>>>,
     pub(crate) recoveries: recovery::Recoveries,
@@ -180,6 +183,7 @@ impl Ledger {
             attachments: attachments::Attachments::default(),
             enis: enis::Enis::default(),
             claims: claims::Claims::default(),
+            earmarks: Earmarks::default(),
             requests: requests::Requests::default(),
             members: Arc::default(),
             recoveries: recovery::Recoveries::default(),

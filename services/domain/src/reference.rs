@@ -44,8 +44,13 @@ pub(crate) fn targets(row: &Record) -> Vec<Target> {
         Record::Stray(row) => all.push(Target::Node(row.node)),
         Record::Claim(row) => {
             all.push(Target::VSwitch(row.vswitch));
+            if let Some(next) = &row.next {
+                let target = |at: &IpAddr| Target::Address(next.vswitch, *at);
+                all.extend(next.addresses.iter().map(target));
+            }
             all.extend(row.name.template().map(Target::ClaimTemplate));
         }
+        Record::Earmark(row) => all.push(Target::Address(row.vswitch, row.address)),
         Record::Allocation(row) | Record::Bound(row) => {
             all.extend([Target::Node(row.node), Target::VSwitch(row.vswitch)]);
             all.extend(row.claim.map(Target::Claim));

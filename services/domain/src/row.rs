@@ -19,6 +19,7 @@ mod bgp_peer;
 mod change;
 mod claim;
 mod claim_template;
+mod earmark;
 mod egress;
 mod endpoint;
 mod eni;
@@ -41,6 +42,7 @@ pub use bgp_peer::{BgpPeer, Community, NodeNames, Password};
 pub use change::{Change, Record};
 pub use claim::{Claim, ClaimState, LastUse, LifeCycle, Lost, Migration, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
+pub use earmark::{Earmark, FormerClaim, MoveSource, NextAddress};
 pub use egress::{
     Announcer, BlockState, BlocksChange, EGRESS_PORTS, Egress, EgressSpec, PORTS_PER_NODE,
     PORTS_PER_NODE_MIN, PortBlock, PortRange,

@@ -164,6 +164,7 @@ pub(super) fn new_claim(context: &Context, id: ClaimId, name: &ClaimName, policy
         is_explicit: false,
         first_add_wall_ms: 0,
         egress: None,
+        next: None,
         life_cycle: (context.ledger.version() >= V8).then(Arc::default),
     }
 }

@@ -5,7 +5,7 @@ use super::{Context, FOREIGN_MS, SETTLE_MS, TOMBSTONE_MS, migration, recovering}
 use crate::id::{AttachmentKey, BootId, EniId, EthernetAddress, NodeId, VSwitchId};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, Change, Claim, ClaimState, OnEni, Policy, Tombstone};
-use crate::version::{V4, V5, V8};
+use crate::version::{V4, V5, V8, V13};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -239,6 +239,10 @@ pub(super) fn vacate_claim(context: &Context, claim: &Arc<Claim>, state: ClaimSt
         let life_cycle = after.life_cycle_mut();
         life_cycle.had_holder = true;
         life_cycle.bound_at_ms = holder.map_or(context.now_ms, |row| row.bound_at_ms);
+        if context.ledger.version() >= V13 {
+            let uid = holder.map(|row| row.pod.uid.clone());
+            life_cycle.last_uid = uid.filter(|uid| !uid.as_str().is_empty());
+        }
         after.record_holder(holder, context.ledger.version());
     }
     claim_change(claim, after)

@@ -15,6 +15,9 @@ pub(super) fn decide(context: &Context, command: &ExtendClaim) -> Decided {
         create_claim::check_policy(&claim.name, policy)?;
         ending::set_policy(context, &mut after, policy);
         after.first_add_wall_ms = 0;
+        if after.is_ending() {
+            after.life_cycle_mut().is_ending = false;
+        }
     }
     if let Some(for_ms) = command.for_ms {
         extend_ttl(context, &mut after, for_ms)?;

@@ -105,6 +105,14 @@ pub fn in_use_error(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
         None if id == NO_NODE => "a detached ENI that holds static addresses".into(),
         None => "a node that was removed".into(),
     };
+    if matches!(phase, Phase::NeverUsed | Phase::Free) {
+        let awaited_by = ledger.earmark(address)?.awaited_by.as_ref()?;
+        return Some(Refusal::AddressInUse {
+            address,
+            state: Phase::Held.name(),
+            holder: format!("claim {awaited_by}"),
+        });
+    }
     let holder = match located.state? {
         AddressState::Free { .. } => return None,
         AddressState::Excluded => return check_in_range(&located.vswitch, address).err(),

@@ -125,6 +125,10 @@ fn describe_dangling_reference(before: &Ledger, after: &Ledger, is_strict: bool)
                 Some(format!("{name} uses it; {remedy} first"))
             }
             _ if !is_strict => None,
+            (Record::Claim(_), Target::Address(_, address)) => Some(format!(
+                "{address} is the next address of {name}; revert the edit that asked for it, or run `berthctl claim move` with the \
+                 claim's present vSwitch and address"
+            )),
             (_, Target::Address(_, address)) => {
                 Some(format!("{name} still has {address}; {AWAIT_THE_CLOUD}"))
             }

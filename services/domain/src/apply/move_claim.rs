@@ -33,23 +33,39 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     }
     let vswitch = &context.vswitch(command.vswitch)?.row;
     security_groups::validate_for_claim(vswitch, &claim.security_groups)?;
+    given::check_families_complete(vswitch, &command.addresses)?;
+    replace_addresses(context, claim, vswitch, &command.addresses, 0)
+}
+
+/// Gives a claim without a sandbox these addresses, and releases its old ones. That also cancels
+/// the claim's next address. `first_add_wall_ms` is the new value of the claim's field.
+pub(super) fn replace_addresses(
+    context: &Context,
+    claim: &Arc<Claim>,
+    vswitch: &VSwitch,
+    addresses: &[IpAddr],
+    first_add_wall_ms: u64,
+) -> Decided {
     let mut changes = Vec::new();
     delete_claim::cool(context, &mut changes, claim);
-    let addresses = command.addresses.clone();
-    create_claim::hold_complete_set(context, &mut changes, vswitch, claim.id, &addresses)?;
-    let mut after = (**claim).clone();
-    after.vswitch = vswitch.id;
-    after.addresses = addresses.clone();
-    // Clear `lost`, because it refers to an address that the claim no longer has.
-    after.lost = None;
-    after.first_add_wall_ms = 0;
-    after.is_explicit = vswitch.cloud.is_some() && context.ledger.version() >= V8;
+    create_claim::hold(context, &mut changes, vswitch, claim.id, addresses)?;
+    let is_in_cloud = vswitch.cloud.is_some() && context.ledger.version() >= V8;
+    let after = Claim {
+        vswitch: vswitch.id,
+        addresses: addresses.to_vec(),
+        // Clear `lost`, because it refers to an address that the claim no longer has.
+        lost: None,
+        next: None,
+        first_add_wall_ms,
+        is_explicit: is_in_cloud && first_add_wall_ms == 0,
+        ..(**claim).clone()
+    };
     changes.push(ending::claim_change(claim, after));
-    let id = claim.id;
-    Ok(Decision {
-        changes,
-        outcome: Outcome::Claim { id, addresses },
-    })
+    let outcome = Outcome::Claim {
+        id: claim.id,
+        addresses: addresses.to_vec(),
+    };
+    Ok(Decision { changes, outcome })
 }
 
 /// Returns true if the command adds a second address to the claim instead of moving the claim.

@@ -24,6 +24,9 @@ pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
                 create_claim::check_policy(&claim.name, *asked).map_or(claim.policy, |()| *asked);
             ending::set_policy(context, &mut after, policy);
         }
+        ClaimNote::Ending if claim.name.template().is_none() && !claim.name.is_egress() => {
+            after.life_cycle_mut().is_ending = true;
+        }
         ClaimNote::GivesWay(generation)
             if *generation == claim.generation
                 && claim.migration.is_none()

@@ -5,9 +5,11 @@
 
 use super::{Context, Decided, Decision, invalid};
 use crate::command::Command;
-use crate::id::{ClusterName, Namespace, VSwitchId};
+use crate::id::{ClaimName, ClusterName, Namespace, VSwitchId};
+use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, Change, Claim, Quota};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Sets a namespace's quota, or deletes it if it has no limits. A limit may be below the current
@@ -62,6 +64,41 @@ pub(super) fn check(
             vswitch.check_namespace(after.namespace)?;
         }
         check_quota(context, &after, changes)?;
+    }
+    Ok(())
+}
+
+/// Checks that the namespace's quota has room for the claim `name`, and for all other claims that
+/// already wait for an address. Otherwise a namespace could earmark any number of addresses.
+pub(super) fn check_room_to_wait(ledger: &Ledger, name: &ClaimName) -> Result<(), Refusal> {
+    let Some(usage) = ledger.quota(&name.cluster, &name.namespace) else {
+        return Ok(());
+    };
+    let waiting: BTreeSet<&ClaimName> = ledger
+        .awaited_addresses()
+        .filter_map(|row| row.awaited_by.as_ref())
+        .filter(|other| other.cluster == name.cluster && other.namespace == name.namespace)
+        .chain([name])
+        .collect();
+    let quota = &usage.quota;
+    let limits = [
+        (
+            "static addresses",
+            quota.static_addresses,
+            usage.static_addresses,
+        ),
+        ("addresses", quota.addresses, usage.addresses),
+    ];
+    for (what, limit, used) in limits {
+        if let Some(limit) = limit.filter(|limit| used as usize + waiting.len() > *limit as usize) {
+            let namespace = name.namespace.clone();
+            return Err(Refusal::QuotaExceeded {
+                namespace,
+                what,
+                used,
+                limit,
+            });
+        }
     }
     Ok(())
 }

@@ -6,7 +6,7 @@
 use super::Families;
 use crate::address::{AddressRange, Family, address, number};
 use crate::apply::{check_in_range, in_use_error, is_shared_eni_primary};
-use crate::id::{EniId, NodeId};
+use crate::id::{ClaimName, EniId, NodeId, VSwitchId};
 use crate::ledger::Ledger;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, Phase, VSwitch};
@@ -34,6 +34,8 @@ enum Effort {
     Free,
     Warm,
     Lent,
+    /// A deleted claim had the address, and would get it back if it were created again.
+    Remembered,
 }
 
 /// Chooses addresses for `count` new claims. See [`complete_sets`] for the details.
@@ -59,7 +61,10 @@ pub fn free_sets(
 /// Two more kinds of addresses in the ranges then count as available, because the leader can take
 /// them back:
 /// - pre-allocated addresses, and
-/// - those in `own_cooling`, which the same claims released recently.
+/// - those in `own_cooling`, which the same claims released recently or which are earmarked for them.
+///
+/// An address that another claim waits for is never chosen, and one that a deleted claim had is
+/// chosen last.
 pub fn complete_sets(
     ledger: &Ledger,
     vswitch: &VSwitch,
@@ -75,11 +80,15 @@ pub fn complete_sets(
     for family in families {
         let lacks = |set: &[IpAddr]| set.iter().all(|at| Family::of(*at) != family);
         let count = sets.iter().filter(|set| lacks(set)).count();
-        let mut found = if is_unnamed(&family) {
-            free(ledger, vswitch, family, count).into_iter()
+        let is_left = |at: &IpAddr| !taken.contains(at);
+        let found = if is_unnamed(&family) {
+            let free = all_free(ledger, vswitch, family);
+            free.filter(is_left).take(count).collect()
         } else {
-            easiest(addresses_in_ranges(ranges, family), effort, count).into_iter()
+            let listed = addresses_in_ranges(ranges, family);
+            easiest(listed.filter(is_left), effort, count)
         };
+        let mut found = found.into_iter();
         for set in sets.iter_mut().filter(|set| lacks(set)) {
             let beside = set
                 .first()
@@ -114,12 +123,34 @@ pub fn complete_sets(
     Ok(sets.concat())
 }
 
+/// Returns the vSwitch and the addresses that a claim with this name had before it was deleted or
+/// moved. They must be in one of `vswitches`, and within `ranges` if those list their IP family.
+pub fn former_set(
+    ledger: &Ledger,
+    name: &ClaimName,
+    vswitches: &[VSwitchId],
+    ranges: &[AddressRange],
+) -> Option<(VSwitchId, Vec<IpAddr>)> {
+    let fits = |vswitch, at| vswitches.contains(&vswitch) && are_within(&[at], ranges);
+    ledger.earmarks().former_addresses(name, fits)
+}
+
+/// Returns true if each address is in `ranges`. An IP family without ranges is unrestricted.
+pub fn are_within(addresses: &[IpAddr], ranges: &[AddressRange]) -> bool {
+    addresses.iter().all(|at| {
+        let is_limited = addresses_in_ranges(ranges, Family::of(*at))
+            .next()
+            .is_some();
+        !is_limited || ranges.iter().any(|range| range.contains(*at))
+    })
+}
+
 /// Iterates over the addresses of one IP family in these ranges, in order, up to `EXAMINED_MAX`
 /// addresses.
 pub fn addresses_in_ranges(
     ranges: &[AddressRange],
     family: Family,
-) -> impl Iterator<Item = IpAddr> {
+) -> impl Iterator<Item = IpAddr> + Clone {
     let own = ranges
         .iter()
         .filter(move |range| Family::of(range.first) == family);
@@ -157,9 +188,18 @@ fn effort(
     address: IpAddr,
 ) -> Option<Effort> {
     check_in_range(vswitch, address).ok()?;
+    let earmark = ledger.earmark(address);
+    let is_own = own_cooling.contains(&address);
+    if !is_own && earmark.is_some_and(|row| row.awaited_by.is_some()) {
+        return None;
+    }
     let effort = match ledger.address_state(address) {
+        None | Some(AddressState::Free { .. }) if is_own => return Some(Effort::OwnCooling),
+        None | Some(AddressState::Free { .. }) if earmark.is_some() => {
+            return Some(Effort::Remembered);
+        }
         None | Some(AddressState::Free { .. }) => return Some(Effort::Free),
-        Some(AddressState::Cooling { .. }) if own_cooling.contains(&address) => Effort::OwnCooling,
+        Some(AddressState::Cooling { .. }) if is_own => Effort::OwnCooling,
         Some(AddressState::Idle { .. }) => Effort::Warm,
         Some(AddressState::Lent { node, .. }) if ledger.open_session(node).is_some() => {
             Effort::Lent
@@ -219,7 +259,8 @@ pub fn free(ledger: &Ledger, vswitch: &VSwitch, family: Family, count: usize) ->
 }
 
 /// Iterates over the free addresses of one IP family, starting at the end of the vSwitch. It
-/// examines at most `EXAMINED_MAX` addresses.
+/// examines at most `EXAMINED_MAX` addresses. The addresses of deleted claims come last, and those
+/// that a claim waits for are left out.
 pub fn all_free(
     ledger: &Ledger,
     vswitch: &VSwitch,
@@ -233,7 +274,13 @@ pub fn all_free(
         .flat_map(|(first, last)| (first..=last).rev())
         .take(EXAMINED_MAX)
         .map(address);
-    looked.filter(|at| {
+    let remembered = ledger
+        .earmarks()
+        .in_vswitch(vswitch)
+        .filter(move |row| row.awaited_by.is_none() && Family::of(row.address) == family)
+        .map(|row| row.address);
+    let unmarked = looked.filter(|at| ledger.earmark(*at).is_none());
+    unmarked.chain(remembered).filter(|at| {
         check_in_range(vswitch, *at).is_ok()
             && matches!(ledger.phase(*at), Phase::NeverUsed | Phase::Free)
     })

@@ -6,7 +6,7 @@ mod surplus;
 use super::{AddressSet, Families};
 use crate::address::{Family, address, number};
 use crate::id::{EniId, NodeId, VSwitchId};
-use crate::ledger::Ledger;
+use crate::ledger::{Earmarks, Ledger};
 use crate::row::{AddressState, Change, Node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -44,13 +44,17 @@ pub struct Barred<'a> {
     pub enis: &'a [EniId],
     /// These addresses are not chosen.
     pub addresses: &'a [IpAddr],
+    /// No address with one of these earmarks is chosen.
+    pub earmarks: Option<&'a Earmarks>,
 }
 
 // === impl Barred ===
 
 impl Barred<'_> {
     fn has(&self, at: u128) -> bool {
+        let is_earmarked = |earmarks: &Earmarks| earmarks.get(address(at)).is_some();
         self.addresses.iter().any(|address| number(*address) == at)
+            || self.earmarks.is_some_and(is_earmarked)
     }
 }
 

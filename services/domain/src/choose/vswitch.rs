@@ -39,6 +39,11 @@ impl VSwitchPool {
                 pool.apply_transition(number(address), None, Some(&state));
             }
         }
+        for row in ledger.earmarks().in_vswitch(&vswitch) {
+            if let Some(pool) = &mut families[Family::of_canonical(row.address) as usize] {
+                pool.set_earmark(number(row.address), Some(row));
+            }
+        }
         let counts = ledger.vswitches.get(id)?.counts;
         Some(Self {
             vswitch,
@@ -80,6 +85,11 @@ impl VSwitchPool {
         match change {
             Change::Recovery { after, .. } => {
                 self.recovery = after.clone().filter(|row| row.is_open());
+            }
+            Change::Earmark { address, after, .. } if self.vswitch.contains(*address) => {
+                if let Some(pool) = self.family_mut(Family::of_canonical(*address)) {
+                    pool.set_earmark(number(*address), after.as_deref());
+                }
             }
             Change::OwedReport { node, after, .. } => {
                 if let Some(row) = self.recovery.as_mut().map(Arc::make_mut) {
@@ -128,25 +138,43 @@ impl VSwitchPool {
         let mut sets = Vec::new();
         while self.recovery.is_none()
             && sets.len() < count as usize
-            && let Some(set) = self.take_one(families, ranges)
+            && let Some(set) = self.take_one(families, |pool| pool.take_from(ranges))
         {
             sets.push(set);
         }
         sets
     }
 
-    fn take_one(
+    /// Like `take_within` for one set, but also uses addresses that are remembered for a deleted
+    /// claim. Call this only if the vSwitch has nothing else to give.
+    pub fn take_remembered(
         &mut self,
         families: Families,
         ranges: Option<&[AddressRange]>,
     ) -> Option<AddressSet> {
-        let take = |pool: &mut FamilyPool| match ranges {
-            None => pool.take(),
-            Some(ranges) => pool.take_within(ranges),
-        };
+        if self.recovery.is_some() {
+            return None;
+        }
+        self.take_one(families, |pool| {
+            pool.take_from(ranges)
+                .or_else(|| pool.take_remembered(ranges))
+        })
+    }
+
+    /// Returns the number of free addresses that are remembered for a deleted claim.
+    pub fn remembered(&self, family: Family) -> u128 {
+        let pool = self.family(family).filter(|_| self.recovery.is_none());
+        pool.map_or(0, FamilyPool::remembered_count) as u128
+    }
+
+    fn take_one(
+        &mut self,
+        families: Families,
+        take: impl Fn(&mut FamilyPool) -> Option<u128>,
+    ) -> Option<AddressSet> {
         let mut set = AddressSet::with_capacity(2);
         for family in families.iter() {
-            match self.family_mut(family).and_then(take) {
+            match self.family_mut(family).and_then(&take) {
                 Some(number) => set.push(address(number)),
                 None => {
                     self.give_back(&set);
@@ -195,7 +223,8 @@ impl VSwitchPool {
         }
     }
 
-    /// Returns the number of free addresses that are not set aside for a pending command.
+    /// Returns the number of free addresses that are neither earmarked nor set aside for a pending
+    /// command.
     pub fn available(&self, family: Family) -> u128 {
         let counts = self.counts();
         let free = counts.family(family).map_or(0, |counts| counts.free);

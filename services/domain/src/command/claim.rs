@@ -123,5 +123,8 @@ stored! {
         /// claim's generation has changed. A pod that uses the claim keeps the addresses as dynamic
         /// ones.
         GivesWay(generation: Generation = 1) = 620 hashed 62,
+        /// Records that the claim's owner has asked to delete it while a pod uses it. No later pod
+        /// gets the claim. Setting the claim's release policy withdraws the request.
+        Ending = 621 hashed 63,
     }
 }

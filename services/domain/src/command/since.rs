@@ -8,7 +8,9 @@
 use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Repair, Report, Vote, Word};
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Outside, Policy};
-use crate::version::{ClusterVersion, REHEARSAL, V1, V2, V3, V4, V5, V6, V7, V8, V9, V10, V11};
+use crate::version::{
+    ClusterVersion, REHEARSAL, V1, V2, V3, V4, V5, V6, V7, V8, V9, V10, V11, V13,
+};
 
 /// Returns the cluster version that introduced cloud support if `uses_cloud` is true, and the first
 /// version otherwise.
@@ -45,6 +47,8 @@ impl Command {
     /// has no wildcard, so that each new command must be listed.
     pub fn min_version(&self) -> ClusterVersion {
         match self {
+            Self::SetNextAddress(_) | Self::TakeNextAddress(_) | Self::AwaitAddress(_) => V13,
+            Self::NoteClaim(command) if command.note == super::ClaimNote::Ending => V13,
             Self::RefuseBoot(_) | Self::Forget(_) | Self::NoteClockStep(_) => V11,
             Self::SetEgress(set) => set.change.min_version(),
             Self::CreateClaim(create) if create.name.is_egress() => V11,

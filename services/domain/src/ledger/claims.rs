@@ -35,7 +35,7 @@ pub(crate) struct Claims {
 
 /// Hashes a claim's name. The hash ignores the claim's cluster and the letter case, so that a user
 /// can search without knowing either. The claims for all interfaces of one pod get the same hash.
-fn name_hash(namespace: &str, identity: &ClaimIdentity) -> u64 {
+pub(super) fn name_hash(namespace: &str, identity: &ClaimIdentity) -> u64 {
     let hash = |name: &[u8], kind: &[u8]| hash_ignoring_case(&[namespace.as_bytes(), name, kind]);
     match identity {
         ClaimIdentity::Pod(pod) => hash(pod.as_bytes(), b"pod"),

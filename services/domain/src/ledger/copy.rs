@@ -59,6 +59,7 @@ impl Ledger {
                 .map(|row| Record::Session(without_progress(row))),
         );
         self.copy_claims(&mut rows);
+        rows.extend(self.earmarks.iter().cloned().map(Record::Earmark));
         rows
     }
 
@@ -139,6 +140,9 @@ impl Ledger {
         let mut row = claim.clone();
         if claim.had_a_holder() {
             row.life_cycle_mut().bound_at_ms = 0;
+        }
+        if let Some(life_cycle) = &mut row.life_cycle {
+            Arc::make_mut(life_cycle).last_uid = None;
         }
         let release_at_ms = match &claim.state {
             ClaimState::Held { release_at_ms, .. } => *release_at_ms,

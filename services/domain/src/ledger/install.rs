@@ -64,6 +64,7 @@ impl Ledger {
                 self.install_allocation(key, after.as_ref());
             }
             Change::Claim { id, after, .. } => self.claims.set(*id, after.clone()),
+            Change::Earmark { address, after, .. } => self.earmarks.set(*address, after.clone()),
             Change::PortBlocks(change) => {
                 let after = self
                     .claim(change.claim)

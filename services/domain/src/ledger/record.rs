@@ -115,6 +115,7 @@ enum Part {
     Identities,
     BgpPeers,
     Acknowledgements,
+    Earmarks,
     End,
 }
 
@@ -226,7 +227,11 @@ impl Records {
             }
             Part::Acknowledgements => {
                 let rows = ledger.acknowledgements().values().cloned();
-                (rows.map(Record::Acknowledgement).collect(), Part::End)
+                (rows.map(Record::Acknowledgement).collect(), Part::Earmarks)
+            }
+            Part::Earmarks => {
+                let rows = ledger.earmarks().iter().cloned();
+                (rows.map(Record::Earmark).collect(), Part::End)
             }
             Part::End => return None,
         })

@@ -3,7 +3,7 @@
 
 use super::{
     Acknowledgement, AddressState, Allocation, BgpPeer, BlocksChange, Claim, ClaimTemplate,
-    Cluster, Eni, Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery,
+    Cluster, Earmark, Eni, Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery,
     RequestResult, Session, Stray, Tombstone, VSwitch,
 };
 use crate::id::*;
@@ -195,4 +195,6 @@ kinds! {
     /// A BGP router to which nodes announce addresses.
     BgpPeer(Arc<BgpPeer>) by { name: BgpPeerName = 1 } 2 3,
         changed 480 hashed 48, recorded 480 hashed 48;
+    Earmark(Arc<Earmark>) by { address: IpAddr = 1 } 2 3,
+        changed 610 hashed 61, recorded 610 hashed 61;
 }

@@ -1,6 +1,6 @@
 //! Claims. A claim is the right to a static address, and it outlives the pods that use it.
 
-use super::{Allocation, Egress};
+use super::{Allocation, Egress, NextAddress};
 use crate::event::Writer;
 use crate::id::*;
 use crate::planted::{self, Planted};
@@ -106,7 +106,13 @@ stored! {
         /// The pod selector and port blocks of an egress claim. `None` for other kinds of claims,
         /// and for an egress claim that has no selector yet.
         pub egress: Option<Arc<Egress>> = 900 => (hash_egress),
+        /// The addresses that the claim changes to when its next pod starts.
+        pub next: Option<Arc<NextAddress>> = 901 => (hash_next),
     }
+}
+
+fn hash_next(row: &Claim, to: &mut Writer<'_>) {
+    to.marked(91, &row.next);
 }
 
 fn hash_egress(row: &Claim, to: &mut Writer<'_>) {
@@ -152,6 +158,22 @@ stored! {
         /// with a key, and from cluster version 10 on. Generated pod names are not recorded,
         /// because they never recur.
         pub last_pod: Option<PodName> = 835 => (hash_last_pod),
+        /// The UID of the last pod that used the claim, from cluster version 13 on. It distinguishes
+        /// a new pod from a new sandbox of the same pod.
+        pub last_uid: Option<PodUid> = 836 => (hash_last_uid),
+        /// True if the claim's owner has asked to delete it while a pod still used it. The claim
+        /// ends with that pod. Needs cluster version 13.
+        pub is_ending: bool = 837 => (hash_ending),
+    }
+}
+
+fn hash_last_uid(row: &LifeCycle, to: &mut Writer<'_>) {
+    to.marked(84, &row.last_uid);
+}
+
+fn hash_ending(row: &LifeCycle, to: &mut Writer<'_>) {
+    if row.is_ending {
+        to.no_text(85);
     }
 }
 
@@ -296,6 +318,23 @@ impl Claim {
         self.life_cycle
             .as_ref()
             .is_some_and(|row| row.is_policy_assumed)
+    }
+
+    /// Returns true if the claim ends with its current pod, because its owner has asked for that.
+    pub fn is_ending(&self) -> bool {
+        self.life_cycle.as_ref().is_some_and(|row| row.is_ending)
+    }
+
+    /// Returns true if the last pod that used the claim had this UID. An empty UID matches no pod.
+    pub fn was_last_used_by(&self, uid: &str) -> bool {
+        let last = self.life_cycle.iter().flat_map(|row| &row.last_uid);
+        last.map(PodUid::as_str).any(|last| last == uid)
+    }
+
+    /// Returns true if a pod's annotations can change the claim's address. That is so if a pod has
+    /// created the claim, and no administrator or Kubernetes object has changed it since.
+    pub fn follows_annotations(&self) -> bool {
+        self.first_add_wall_ms != 0 && self.name.template().is_none()
     }
 
     /// Returns the workload that owns the claim's pod, if that workload gives each of its pods a

@@ -140,6 +140,10 @@ pub enum Failure {
     /// completing the claim, and then retrying the ADD.
     #[error("claim {} is still getting its address; try again", .0.name)]
     ClaimNeeded(Box<CreateClaim>),
+    /// The pod's claim must move or end before the pod starts. The leader handles this itself, by
+    /// proposing this command and then retrying the ADD.
+    #[error("the pod's claim is still changing its address; try again")]
+    ClaimChangeNeeded(Box<berth_domain::command::Command>),
     /// The request asks for a specific address that may not be assigned.
     #[error("{field}: {address} {reason}")]
     OutOfRange {
@@ -317,6 +321,7 @@ impl Failure {
             | Self::Unknown { .. }
             | Self::Membership { .. }
             | Self::ClaimNeeded(_)
+            | Self::ClaimChangeNeeded(_)
             | Self::Unavailable { .. } => return None,
         };
         Some(reason)
@@ -339,6 +344,15 @@ impl Failure {
         match self {
             Self::ClaimNeeded(claim) => Some(claim),
             Self::Interface { why, .. } => why.needed_claim(),
+            _ => None,
+        }
+    }
+
+    /// Returns the command that must change the pod's claim before the ADD can succeed, if any.
+    pub fn needed_claim_change(&self) -> Option<&berth_domain::command::Command> {
+        match self {
+            Self::ClaimChangeNeeded(command) => Some(command),
+            Self::Interface { why, .. } => why.needed_claim_change(),
             _ => None,
         }
     }

@@ -131,6 +131,13 @@ impl Batches {
                 self.claims.extend(row.map(|row| row.name.clone()));
                 self.rows.push((revision, change.clone()));
             }
+            Change::Earmark { before, after, .. } => {
+                if let Some(row) = after.as_ref().or(before.as_ref()) {
+                    let batch = self.vswitches.entry(row.vswitch).or_default();
+                    batch.push((revision, change.clone()));
+                }
+                self.rows.push((revision, change.clone()));
+            }
             Change::PodNetworking { .. } | Change::ClaimTemplate { .. } => {
                 self.rows.push((revision, change.clone()));
             }

@@ -145,7 +145,9 @@ fn refusal(failure: &Failure) -> v1::Refusal {
         Failure::Denied { .. } => RefusalCode::Denied,
         Failure::DiskLow { .. } => RefusalCode::DiskLow,
         Failure::Membership { .. } => RefusalCode::Membership,
-        Failure::Unavailable { .. } | Failure::ClaimNeeded(_) => RefusalCode::Unavailable,
+        Failure::Unavailable { .. } | Failure::ClaimNeeded(_) | Failure::ClaimChangeNeeded(_) => {
+            RefusalCode::Unavailable
+        }
     };
     refusal.code = code.into();
     refusal

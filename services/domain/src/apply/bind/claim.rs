@@ -437,6 +437,7 @@ pub(super) fn bind(
             },
             life_cycle: None,
             egress: None,
+            next: None,
         })),
     }
 }

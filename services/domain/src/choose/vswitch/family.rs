@@ -1,6 +1,8 @@
 //! Chooses free addresses of one IP family in a vSwitch. A choice costs the same in an empty and in
 //! a full subnet.
 
+mod earmarked;
+
 use crate::address::{AddressRange, address, number};
 use crate::id::{NodeId, Revision};
 use crate::planted::{self, Planted};
@@ -37,6 +39,7 @@ pub(super) struct FamilyPool {
     /// The addresses that are set aside for a pending command. The value is the revision since
     /// which the address was free, or `None` if it was never used.
     set_aside: BTreeMap<u128, Option<Revision>>,
+    earmarked: earmarked::Earmarked,
     /// The pre-allocated addresses of each node, except those that are being taken back.
     idle: BTreeMap<NodeId, BTreeSet<u128>>,
     /// The nodes, ordered by how many addresses they have in `idle`.
@@ -66,6 +69,7 @@ impl FamilyPool {
             freed: BTreeSet::new(),
             freed_since: BTreeMap::new(),
             set_aside: BTreeMap::new(),
+            earmarked: earmarked::Earmarked::default(),
             idle: BTreeMap::new(),
             nodes_by_idle_count: BTreeSet::new(),
             reclaiming: BTreeMap::new(),
@@ -75,7 +79,7 @@ impl FamilyPool {
     }
 
     pub(super) fn set_aside_count(&self) -> usize {
-        self.set_aside.len()
+        self.set_aside.len() + self.earmarked.free_count()
     }
 
     pub(super) fn idle(&self, node: NodeId) -> usize {
@@ -94,8 +98,16 @@ impl FamilyPool {
         self.freed.iter().take(count).map(|(_, number)| *number)
     }
 
+    /// Chooses the next free address, only from `ranges` if they are given, and sets it aside.
+    pub(super) fn take_from(&mut self, ranges: Option<&[AddressRange]>) -> Option<u128> {
+        match ranges {
+            None => self.take(),
+            Some(ranges) => self.take_within(ranges),
+        }
+    }
+
     /// Chooses the next free address, and sets it aside for the caller.
-    pub(super) fn take(&mut self) -> Option<u128> {
+    fn take(&mut self) -> Option<u128> {
         if self.surplus().next().is_none()
             && let Some(number) = self.unused.pop_first().or_else(|| self.scan_next())
         {
@@ -109,7 +121,7 @@ impl FamilyPool {
     }
 
     /// Like `take`, but chooses only from these ranges. Ranges of the other IP family are ignored.
-    pub(super) fn take_within(&mut self, ranges: &[AddressRange]) -> Option<u128> {
+    fn take_within(&mut self, ranges: &[AddressRange]) -> Option<u128> {
         let mut own = ranges.iter().filter(|range| self.has(range));
         let is_wanted = |number: &u128| is_within(ranges, *number);
         let rested = self.surplus().take(HELD_BACK_MIN).find(is_wanted);
@@ -209,6 +221,9 @@ impl FamilyPool {
     }
 
     fn put_freed(&mut self, since: Revision, number: u128) {
+        if self.earmarked.keep(number, Some(since)) {
+            return;
+        }
         self.freed.insert((since, number));
         self.freed_since.insert(number, since);
     }
@@ -220,6 +235,9 @@ impl FamilyPool {
     }
 
     fn put_unused(&mut self, number: u128) {
+        if self.earmarked.keep(number, None) {
+            return;
+        }
         self.ahead.remove(&number);
         if self.next.is_none_or(|next| number < next) {
             self.unused.insert(number);
@@ -233,6 +251,7 @@ impl FamilyPool {
         before: Option<&AddressState>,
         after: Option<&AddressState>,
     ) {
+        self.earmarked.release(number);
         match before {
             None => {
                 self.unused.remove(&number);

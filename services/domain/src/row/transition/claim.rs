@@ -49,6 +49,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "describe-claim",
                 "extend-claim",
                 "note-claim",
+                "set-next-address",
                 "set-claim-template",
                 "set-cluster-version",
                 // These commands occur in a live migration, when the guest moves or one of its two
@@ -73,6 +74,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "note-claim",
                 "transfer-claim",
                 "move-claim",
+                "set-next-address",
                 "set-claim-template",
                 "advance-job",
                 "recover-eni",

@@ -376,6 +376,7 @@ fn changed(change: &Change) -> String {
         }
         Change::Quota { namespace, .. } => format!("  quota {namespace}\n"),
         Change::Acknowledgement { finding, .. } => format!("  acknowledgement {finding}\n"),
+        Change::Earmark { address, .. } => format!("  earmark {address}\n"),
         Change::BgpPeer { name, .. } => format!("  BGP peer {name}\n"),
         Change::Identity { name, .. } => format!("  identity {name}\n"),
         Change::Member { id, before, after } => {

@@ -165,6 +165,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
             | Change::Identity { .. }
             | Change::BgpPeer { .. }
             | Change::Acknowledgement { .. }
+            | Change::Earmark { .. }
             | Change::Quota { .. }
             | Change::Member { .. }
             | Change::Cluster { .. }

@@ -2,6 +2,7 @@
 
 mod acknowledgements;
 mod claims;
+mod earmarks;
 mod identities;
 mod jobs;
 mod notes;
@@ -172,6 +173,7 @@ pub fn command() -> impl Strategy<Value = Command> {
         ),
         notes::command(),
         acknowledgements::command(),
+        earmarks::command(),
         identities::command(),
         outside::command(),
         vswitch_name().prop_map(|name| Command::DeleteVSwitch(DeleteVSwitch { name })),
@@ -658,6 +660,7 @@ pub fn change() -> impl Strategy<Value = Change> {
             }
         ),
         acknowledgements::change(),
+        earmarks::change(),
         identities::change(),
         outside::change(),
         claims::blocks_change(),

@@ -150,6 +150,8 @@ pub fn life_cycle(seed: u64) -> Option<Arc<LifeCycle>> {
             had_former_owner: seed.is_multiple_of(3),
             owners: Owners::new("Job/report").ok().filter(|_| seed % 2 == 1),
             last_pod: PodName::new("db-0").ok().filter(|_| seed % 5 < 2),
+            last_uid: PodUid::new("uid-1").ok().filter(|_| seed % 7 < 3),
+            is_ending: seed % 11 < 5,
         })),
     }
 }
@@ -160,6 +162,7 @@ fn claim_note() -> impl Strategy<Value = ClaimNote> {
         any::<bool>().prop_map(ClaimNote::HadHolder),
         Just(ClaimNote::RenamingWorkload(workload)),
         policy().prop_map(ClaimNote::Policy),
+        Just(ClaimNote::Ending),
         any::<u64>().prop_map(|number| ClaimNote::GivesWay(Generation(number))),
     ]
 }
@@ -269,6 +272,7 @@ pub fn claim() -> impl Strategy<Value = Claim> {
                 first_add_wall_ms: numbers[2] % 3,
                 life_cycle: life_cycle(numbers[2]),
                 egress: egress(numbers[0]),
+                next: super::earmarks::next(numbers[1]),
             },
         )
 }
