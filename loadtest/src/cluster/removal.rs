@@ -140,6 +140,7 @@ async fn delete_claims(client: &Client, is_ours: impl Fn(&str, &str) -> bool) ->
     claims.retain(|row| is_ours(&row.name, &row.vswitch));
     let delete = |row: v1::Claim| async move {
         let request = v1::DeleteClaimRequest {
+            ends_with_pod: false,
             change: change(),
             name: row.name.clone(),
             override_holder: false,

@@ -16,6 +16,7 @@ mod in_use;
 mod limits;
 mod missing_claim;
 mod moves;
+mod next_address;
 mod own_address;
 mod ranges;
 mod recall;
@@ -97,9 +98,11 @@ impl AdmissionGate {
             None => match self.allocate_once(Arc::clone(&request)).await {
                 // The first attempt failed for a reason that may be fixable. Either the pod asks
                 // for an address that is taken (in its annotation or in an IPAMClaim's status), or
-                // the pod's claim is missing or incomplete.
+                // the pod's claim is missing, incomplete or about to move.
                 Err(failure)
-                    if failure.taken_address().is_some() || failure.needed_claim().is_some() =>
+                    if failure.taken_address().is_some()
+                        || failure.needed_claim().is_some()
+                        || failure.needed_claim_change().is_some() =>
                 {
                     Box::pin(self.allocate_requested(&request)).await
                 }

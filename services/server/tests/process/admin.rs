@@ -170,6 +170,7 @@ async fn a_repeated_deletion_is_done() {
     world(&mut admin, "10.0.3.0/24").await;
     let made = admin.create_claim(claim("web-0", "")).await.expect("made");
     let delete = |request_id: &str| v1::DeleteClaimRequest {
+        ends_with_pod: false,
         change: changed(request_id),
         name: made.get_ref().name.clone(),
         override_holder: false,

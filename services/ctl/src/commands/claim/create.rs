@@ -98,6 +98,7 @@ impl Create {
         };
         let mut vswitches = self.vswitches.iter().cloned();
         v1::CreateClaimRequest {
+            restored_claim_id: 0,
             change: Some(self.change.to_wire()),
             cluster: self.cluster.clone(),
             namespace: self.pod.namespace.clone(),

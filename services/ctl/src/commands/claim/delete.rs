@@ -32,6 +32,7 @@ pub struct Delete {
 impl Delete {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::DeleteClaimRequest {
+            ends_with_pod: false,
             change: Some(self.change.to_wire()),
             name: self.name.clone(),
             override_holder: self.override_holder,

@@ -10,6 +10,7 @@ pub(super) mod interfaces;
 mod key;
 mod missing_facts;
 pub(super) mod named_on_eni;
+mod next_address;
 mod other_zone;
 mod own_claim;
 mod placement;
@@ -448,14 +449,33 @@ fn plan_new_address(
     if !requested.is_empty() {
         out_of_range::check(REQUESTED, &requested, candidates.iter())?;
     }
-    Ok(Plan {
+    let mut plan = Plan {
         candidates,
         is_ordered,
         need,
         requested,
         claim,
         facts: known.version,
-    })
+    };
+    request_former_addresses(add, &mut plan, world);
+    Ok(plan)
+}
+
+/// If the plan creates a claim whose name had addresses before, makes the plan request those. This
+/// reverses an accidental deletion of the claim.
+fn request_former_addresses(add: &Add, plan: &mut Plan, world: &World<'_>) {
+    let name = match &plan.claim {
+        _ if !plan.requested.is_empty() => return,
+        BindClaim::New { name, .. } | BindClaim::Owned { name, .. } => name.clone(),
+        BindClaim::Key { key, .. } => key::name(add, key),
+        _ => return,
+    };
+    let fits =
+        |id, address| add.may_have(address) && plan.candidates.iter().any(|row| row.id == id);
+    if let Some((id, addresses)) = world.view.earmarks().former_addresses(&name, fits) {
+        plan.candidates.retain(|row| row.id == id);
+        plan.requested = addresses;
+    }
 }
 
 /// Returns the addresses that the ADD explicitly requests, with IPv4 first. Fails if two are in the

@@ -15,7 +15,7 @@ pub(crate) use promises::Promised;
 use berth_domain::Ledger;
 use berth_domain::address::Subnet;
 use berth_domain::id::*;
-use berth_domain::ledger::CloudGate;
+use berth_domain::ledger::{CloudGate, Earmarks};
 use berth_domain::lending::VM_POD_PREFIX;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{
@@ -77,6 +77,7 @@ pub struct LedgerView {
     /// The claims that have two sandboxes, because a virtual machine is being live-migrated.
     migrating: BTreeSet<ClaimId>,
     places: Places,
+    earmarks: Earmarks,
     uses: Uses,
     may_have_lost_claims: bool,
     /// The recovery that is in progress, if any.
@@ -141,6 +142,7 @@ impl LedgerView {
             view.uses.add(row);
         }
         view.places = Places::of(ledger);
+        view.earmarks = ledger.earmarks().clone();
         view.cloud_gate = CloudGate::of(ledger);
         view.recovery = ledger.recovery().filter(|row| row.is_open()).cloned();
         view.may_have_lost_claims = ledger.last_loss().is_some();
@@ -161,6 +163,10 @@ impl LedgerView {
 
     pub(crate) fn cloud_gate(&self) -> &CloudGate {
         &self.cloud_gate
+    }
+
+    pub(crate) fn earmarks(&self) -> &Earmarks {
+        &self.earmarks
     }
 
     pub(crate) fn cluster_row(&self) -> berth_domain::row::Cluster {
@@ -445,6 +451,7 @@ impl LedgerView {
             Change::Eni { number, after, .. } => put(&mut self.enis, *number, after),
             Change::Job { id, after, .. } => put(&mut self.jobs, *id, after),
             Change::Address { .. } => self.places.observe(change),
+            Change::Earmark { address, after, .. } => self.earmarks.set(*address, after.clone()),
             Change::Session { node, after, .. } => put(&mut self.sessions, *node, after),
             Change::Cluster { after, .. } => self.cluster = *after,
             Change::Allocation { key, before, after } => {

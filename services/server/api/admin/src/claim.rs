@@ -2,9 +2,12 @@
 
 mod change;
 pub(super) mod egress;
+mod former;
 mod orphans;
+mod relocation;
 
-pub(super) use change::{extend, relocate, transfer};
+pub(super) use change::{extend, transfer};
+pub(super) use relocation::relocate;
 
 use super::chosen::RequestedAddresses;
 use super::pool::{self, groups};
@@ -43,6 +46,7 @@ pub(super) async fn create(
     caller: &Caller,
     request: v1::CreateClaimRequest,
 ) -> Result<v1::Claim, Failure> {
+    let request = former::fill_in_restored(service, request).await?;
     let change = decode::change(request.change.clone())?;
     let claim = claim_name_from_request(&request)?;
     let ranges = decode::ranges("addresses", &request.addresses)?;
@@ -60,7 +64,10 @@ pub(super) async fn create(
         };
         give_way::make_way_for_ip_claim(service, caller, &change, declared).await?;
     }
-    let ranges = repeated.unwrap_or(ranges);
+    let ranges = match repeated {
+        Some(first_attempt) => first_attempt,
+        None => former::narrow(service, &request, &claim, &vswitches, ranges).await?,
+    };
     // If the claim's pod is already running, the claim can take over the pod's current address.
     // That is not possible if the claim has security groups, because those may require a new ENI.
     let running = claim.clone();
@@ -284,8 +291,22 @@ pub(super) async fn delete(
     caller: &Caller,
     request: v1::DeleteClaimRequest,
 ) -> Result<v1::DeleteResponse, Failure> {
-    let change = decode::change(request.change)?;
+    let change = decode::change(request.change.clone())?;
     let claim = decode::claim_name("name", &request.name)?;
+    let deleted = delete_now(service, caller, change.clone(), claim.clone(), &request).await;
+    if request.ends_with_pod && matches!(deleted, Err(Failure::Refused(Refusal::InUse { .. }))) {
+        change::end_with_pod(service, caller, &change, claim, request.claim_id).await?;
+    }
+    deleted
+}
+
+async fn delete_now(
+    service: &AdminService,
+    caller: &Caller,
+    change: Change,
+    claim: ClaimName,
+    request: &v1::DeleteClaimRequest,
+) -> Result<v1::DeleteResponse, Failure> {
     if request.claim_id != 0 {
         return give_way::delete_if_unused(
             service,

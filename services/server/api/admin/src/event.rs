@@ -372,6 +372,16 @@ impl Writer<'_> {
                 let after = text(after, rows::quota);
                 sides("quota", format!("{cluster}/{namespace}"), before, after)
             }
+            Change::Earmark {
+                address,
+                before,
+                after,
+            } => sides(
+                "earmark",
+                address.to_string(),
+                text(before, rows::earmark),
+                text(after, rows::earmark),
+            ),
             Change::Acknowledgement {
                 finding,
                 before,
@@ -592,6 +602,7 @@ impl Writer<'_> {
             Some(description) => format!("{policy}, \"{description}\""),
             None => policy,
         };
+        let policy = format!("{policy}{}", rows::pending_claim_changes(row));
         match &row.state {
             ClaimState::Held { .. } => match &row.lost {
                 None if let Some(egress) = &row.egress => {

@@ -161,6 +161,9 @@ fn describe_request(service: &AdminService, ledger: &Ledger, pod: &Pod) -> Vec<S
     if !parts.is_empty() {
         sentences.push(format!("The pod should have {}.", parts.join("; ")));
     }
+    if let Some(claim) = &request.existing {
+        sentences.extend(super::view::describe_pending_change(ledger, claim));
+    }
     sentences
 }
 

@@ -12,7 +12,9 @@ mod pool;
 mod vswitch;
 
 pub(super) use allocation::{Filter, allocation, allocations, cursor};
-pub(super) use claim::{claim_id, claim_named, claim_of, claims, claims_after, session_of};
+pub(super) use claim::{
+    claim_id, claim_named, claim_of, claims, claims_after, describe_pending_change, session_of,
+};
 pub(super) use claim_template::claim_template;
 pub(super) use cluster::{cluster, members};
 pub(super) use node::{names, node_id, node_named, nodes};

@@ -13,6 +13,9 @@ pub(super) async fn answer(
 ) -> Result<v1::WhoHasResponse, Failure> {
     let mut answer = history::state(service, &request).await?;
     holdings::add_possible_holders(service, &request, &mut answer).await?;
+    if request.at_wall_ms == 0 && answer.state() == v1::AddressState::Free {
+        add_waiting_claim(service, &mut answer).await?;
+    }
     // The address may be a source address that many pods share, because it belongs to a node or an
     // egress claim. If so, list those pods. A node's address is either outside all subnets, or has
     // the state excluded or foreign.
@@ -29,4 +32,21 @@ pub(super) async fn answer(
             other_network::at(service, &answer.address, request.at_wall_ms).await?;
     }
     Ok(answer)
+}
+
+/// Shows a free address as held if a claim waits for it, because no other pod or claim can get it.
+async fn add_waiting_claim(
+    service: &AdminService,
+    answer: &mut v1::WhoHasResponse,
+) -> Result<(), Failure> {
+    let address = answer.address.parse().ok();
+    let waiting = service
+        .backend
+        .reads
+        .read_stale(move |ledger, _| ledger.earmark(address?)?.awaited_by.clone());
+    if let Some(claim) = waiting.await? {
+        answer.set_state(v1::AddressState::Held);
+        answer.claim = claim.to_string();
+    }
+    Ok(())
 }

@@ -9,7 +9,8 @@ use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName};
 use berth_domain::row::{Claim, ClaimState, Overflow, Policy};
 use berthd_allocator::request::{
-    AddressRequest, Part, Pod, Source, Wanted, joined, policy_annotation_value, vswitch_names,
+    AddressRequest, Addresses, Part, Pod, Source, Wanted, joined, policy_annotation_value,
+    vswitch_names,
 };
 use berthd_facts::Facts;
 use berthd_facts::annotations::{
@@ -229,7 +230,7 @@ impl Comparison<'_> {
             return None;
         }
         let remedy = match self.lasting_claim() {
-            Some(claim) => self.change_claim(&format!("delete {}", claim.name)),
+            Some(claim) => self.move_advice(claim, source, &self.move_flags(wanted)),
             None => self.restart_advice(),
         };
         Some(self.misplaced(source, ADDRESS_ANNOTATION, &wanted.to_string(), &remedy))
@@ -254,9 +255,7 @@ impl Comparison<'_> {
         let choice = wanted.iter().filter_map(|id| self.ledger.vswitch(*id));
         let nearest = choice.min_by_key(|vswitch| !node.is_in_zone_of(vswitch))?;
         let remedy = match self.lasting_claim() {
-            Some(claim) => {
-                self.change_claim(&format!("move {} --vswitch {}", claim.name, nearest.name))
-            }
+            Some(claim) => self.move_advice(claim, source, &format!("--vswitch {}", nearest.name)),
             None if self.request.template().is_some() => {
                 "its claim template comes first, so remove the annotation".to_owned()
             }
@@ -402,10 +401,47 @@ impl Comparison<'_> {
         )
     }
 
+    /// Returns the advice for giving the pod's claim another address. `flags` are those of
+    /// `berthctl claim move`, and `source` is what asks for the other address.
+    fn move_advice(&self, claim: &Claim, source: &Source, flags: &str) -> String {
+        let restart = self.restart_advice();
+        let is_declared = self.facts.is_declared(&claim.name);
+        let follows = matches!(source, Source::Annotation(_)) && claim.follows_annotations();
+        if claim.next.is_some()
+            || follows && !is_declared
+            || self.request.should_end_own_claim(self.ledger, self.facts)
+        {
+            restart
+        } else if is_declared {
+            format!(
+                "edit its IPClaim to match, which gives its present address up, and then {restart}"
+            )
+        } else {
+            format!(
+                "run `berthctl claim move {} {flags}`, which gives its present address up, and then {restart}",
+                claim.name
+            )
+        }
+    }
+
+    /// Returns the flags with which `berthctl claim move` requests these addresses.
+    fn move_flags(&self, wanted: &Addresses) -> String {
+        let (first, listed) = match wanted {
+            Addresses::Exactly(all) => (all.first().copied(), joined(all, " --address ")),
+            Addresses::Within(all) => (
+                all.first().map(|range| range.first),
+                joined(all, " --address "),
+            ),
+        };
+        let vswitch = first.and_then(|at| self.ledger.vswitch_containing(at));
+        let name = vswitch.map_or("NAME", |row| row.name.as_str());
+        format!("--vswitch {name} --address {listed}")
+    }
+
     /// Returns the advice for changing the pod's claim with `berthctl claim`.
     ///
-    /// The advice is usually to scale the workload down first. A claim can only change while no pod
-    /// uses it, and a controller would replace a deleted pod at once.
+    /// The advice is usually to scale the workload down first. A claim can be deleted only while no
+    /// pod uses it, and a controller would replace a deleted pod at once.
     fn change_claim(&self, arguments: &str) -> String {
         if self.request.should_end_own_claim(self.ledger, self.facts) {
             return self.restart_advice();

@@ -214,6 +214,7 @@ pub(super) fn requested_addresses(command: &Command) -> &[IpAddr] {
     match command {
         Command::CreateClaim(create) | Command::CreateClaimForAdd(create) => &create.addresses,
         Command::MoveClaim(moved) => &moved.addresses,
+        Command::SetNextAddress(set) => set.next.as_ref().map_or(&[], |next| &next.addresses),
         Command::SetClaimTemplate(set) => &set.addresses,
         Command::Adopt(adopt) => &adopt.addresses,
         _ => &[],
@@ -229,6 +230,7 @@ fn requester(ledger: &Ledger, command: &Command) -> Option<Requester> {
             }
         }
         Command::MoveClaim(moved) => Requester::Claim(ledger.claim(moved.claim)?.name.clone()),
+        Command::SetNextAddress(set) => Requester::Claim(ledger.claim(set.claim)?.name.clone()),
         Command::SetClaimTemplate(set) => Requester::Template(set.template.clone().into()),
         _ => return None,
     })

@@ -17,7 +17,9 @@ use berth_domain::choose::addresses_in_ranges;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimIdentity, ClaimName, Revision, WorkloadName};
 use berth_domain::lending::may_belong_to;
-use berth_domain::row::{AddressState, Allocation, Change, Claim, ClaimTemplate, NO_NODE};
+use berth_domain::row::{
+    AddressState, Allocation, Change, Claim, ClaimTemplate, Earmark, NO_NODE, Phase,
+};
 use berth_domain::version::V6;
 use berthd_facts::Lookup;
 use berthd_facts::annotations::{self, CLAIM_ANNOTATION};
@@ -49,6 +51,16 @@ struct LastHolder {
 }
 
 impl Requester {
+    fn has_earmark(&self, earmark: &Earmark) -> bool {
+        match self {
+            Self::Claim(name) => earmark.is_for(name),
+            Self::Template(row) => {
+                let former = earmark.former.as_ref();
+                former.and_then(|former| former.name.template()).as_ref() == Some(&row.name)
+            }
+        }
+    }
+
     fn was_last_holder(&self, last: &LastHolder) -> bool {
         let claim = last.claim.as_ref().map(|row| &row.name);
         match self {
@@ -77,7 +89,7 @@ impl Requester {
 impl AdmissionGate {
     /// Returns the addresses in `ranges` that `requester` released recently and that are still in
     /// their cooling period (the delay before reuse). The requester may get them back before that
-    /// period ends.
+    /// period ends. The result also has the free addresses that are earmarked for the requester.
     pub async fn own_cooling(
         &self,
         requester: &Requester,
@@ -92,13 +104,20 @@ impl AdmissionGate {
             let all = Family::ALL
                 .into_iter()
                 .flat_map(|family| addresses_in_ranges(&ranges, family));
-            let cooling = all.filter(|at| settled_at_ms(ledger, *at).is_some());
+            let cooling = all
+                .clone()
+                .filter(|at| settled_at_ms(ledger, *at).is_some());
+            let is_free = |at: &IpAddr| matches!(ledger.phase(*at), Phase::NeverUsed | Phase::Free);
+            let earmarks = all.filter_map(|at| ledger.earmark(at).filter(|_| is_free(&at)));
             (
                 cooling.take(ADDRESSES_MAX).collect::<Vec<_>>(),
+                Vec::from_iter(earmarks.cloned()),
                 ledger.revision(),
             )
         };
-        let (cooling, revision) = self.reads.read(query).await?;
+        let (cooling, earmarks, revision) = self.reads.read(query).await?;
+        let earmarked = earmarks.iter().filter(|row| requester.has_earmark(row));
+        own.extend(earmarked.map(|row| row.address));
         for address in cooling {
             if self
                 .last_holder(address, revision)

@@ -38,15 +38,12 @@ impl AdmissionGate {
         let mut kept = Vec::new();
         loop {
             let mut answer = attempt(deadline_ms).await;
-            let needed = answer.as_ref().err().and_then(Failure::needed_claim);
-            if let Some((claim, request)) = needed.cloned().zip(requests.first()) {
-                let created = Box::pin(async {
-                    if self.complete_claim(&claim, requests, deadline_ms).await? {
-                        return Ok(());
-                    }
-                    self.create_missing(&claim, request, deadline_ms).await
-                });
-                match timeout_at(end, created).await {
+            let needs_claim = |failure: &&Failure| {
+                failure.needed_claim().is_some() || failure.needed_claim_change().is_some()
+            };
+            if let Some(failure) = answer.as_ref().err().filter(needs_claim).cloned() {
+                let prepared = Box::pin(self.prepare_claim(&failure, requests, deadline_ms));
+                match timeout_at(end, prepared).await {
                     Err(_) => return answer,
                     Ok(Err(failure)) => answer = Err(failure),
                     Ok(Ok(())) => {
@@ -78,6 +75,29 @@ impl AdmissionGate {
                 None => return Err(self.address_in_use_error(address, request).await),
             }
             deadline_ms = remaining_ms(end);
+        }
+    }
+
+    /// Creates, completes, moves or ends the claim that made these ADDs fail with `failure`.
+    async fn prepare_claim(
+        &self,
+        failure: &Failure,
+        adds: &[Allocate],
+        timeout_ms: u64,
+    ) -> Result<(), Failure> {
+        match (
+            failure.needed_claim(),
+            failure.needed_claim_change(),
+            adds.first(),
+        ) {
+            (Some(claim), _, Some(add)) => {
+                if self.complete_claim(claim, adds, timeout_ms).await? {
+                    return Ok(());
+                }
+                self.create_missing(claim, add, timeout_ms).await
+            }
+            (_, Some(command), Some(add)) => self.change_claim(command.clone(), add).await,
+            _ => Err(failure.clone()),
         }
     }
 

@@ -351,6 +351,7 @@ async fn change(
         }
         Write::DeleteClaim { name } => {
             let request = DeleteClaimRequest {
+                ends_with_pod: false,
                 change,
                 name: name.clone(),
                 override_holder: false,

@@ -69,12 +69,18 @@ impl Item for v1::Claim {
             ("description", self.description.clone()),
             ("addresses", self.addresses.join(", ")),
             ("vSwitch", self.vswitch.clone()),
+            ("next addresses", self.next_addresses.join(", ")),
+            ("next vSwitch", self.next_vswitch.clone()),
             ("policy", self.policy.clone()),
             ("state", self.state.clone()),
             ("holder", self.holder.clone()),
             ("node", self.node.clone()),
             ("pod", self.holder_pod.clone()),
             ("ends in", ends_in(self)),
+            (
+                "ends with",
+                String::from(if self.is_ending { "its pod" } else { "" }),
+            ),
             (
                 "failover",
                 self.failover.clone().unwrap_or_default().explanation,

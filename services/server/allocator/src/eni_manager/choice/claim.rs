@@ -70,6 +70,9 @@ fn try_decide(
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Result<Decision, Box<Decision>> {
+    if let Some(decision) = super::next_address::decide(add, node, claim, world) {
+        return Ok(decision);
+    }
     check_request_matches_claim(add, claim, world).map_err(refuse)?;
     let (need, elsewhere) = match other_zone::check_zone(&claim.name, claim.vswitch, node, world) {
         Ok(()) if is_restart(add, claim, allocations) => (None, None),
@@ -176,7 +179,7 @@ fn is_restart(add: &Add, claim: &Claim, allocations: &Allocations) -> bool {
 /// Returns the ENI requirements of a pod that has a claim, or `None` if the node is in no pool.
 /// Normally this does not wait for the operator to report the pod. It waits only if a PodNetworking
 /// rule might require a separate ENI for the pod.
-fn need(
+pub(super) fn need(
     add: &Add,
     node: &Node,
     claim: &Claim,
@@ -451,7 +454,7 @@ fn check_request_matches_claim(add: &Add, claim: &Claim, world: &World<'_>) -> R
         return Err(Refusal::Invalid {
             field: REQUESTED,
             reason: format!(
-                "the pod requests {other}, but its claim {} has {}; request that address, or delete the claim",
+                "the pod requests {other}, but its claim {} has {}; request that address, or change the claim with `berthctl claim move`",
                 claim.name,
                 has.join(", ")
             ),

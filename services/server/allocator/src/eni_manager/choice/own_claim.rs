@@ -269,11 +269,13 @@ fn suffix(claim: &Claim) -> Option<&str> {
 /// existing vSwitch.
 fn is_in_vswitch(add: &Add, claim: &Claim, world: &World<'_>) -> Option<bool> {
     let name = add.request.vswitch.as_ref()?;
-    Some(world.view.vswitch(name)?.id == claim.vswitch)
+    let id = world.view.vswitch(name)?.id;
+    Some(id == claim.vswitch || claim.next.iter().any(|next| next.vswitch == id))
 }
 
 fn is_in_range(add: &Add, claim: &Claim) -> bool {
-    claim.addresses.iter().all(|at| add.may_have(*at))
+    let are_allowed = |addresses: &[std::net::IpAddr]| addresses.iter().all(|at| add.may_have(*at));
+    are_allowed(&claim.addresses) || claim.next.iter().any(|next| are_allowed(&next.addresses))
 }
 
 /// Returns an unused name for the interface's new claim. The name is the pod's name plus a suffix.

@@ -205,6 +205,7 @@ impl EniManagerState {
         let barred = Barred {
             enis: &[],
             addresses: &world.sessions.recalled_addresses(),
+            earmarks: Some(world.view.earmarks()),
         };
         if ranges.is_none()
             && let Some((eni, set)) = self.warm.take(vswitch.id, families, barred, world.facts)

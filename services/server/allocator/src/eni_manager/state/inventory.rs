@@ -151,7 +151,17 @@ impl EniManagerState {
             usage.status = Status::Closed;
         }
         self.mark_drift(&mut usage, &mut eni, cloud.troubles, world);
-        let is_wanted = |at: &&IpAddr| cloud.troubles.is_wanted(**at);
+        // No pod gets a warm address that is earmarked, so remove it from the ENI. An ENI's primary
+        // address can only be freed by deleting the ENI.
+        let is_earmarked = |at: &IpAddr| world.view.earmarks().get(*at).is_some();
+        let is_primary_earmarked = eni.warm.contains(&row.primary) && is_earmarked(&row.primary);
+        if is_primary_earmarked && usage.status == Status::Open {
+            usage.status = Status::Closed;
+            eni.is_dispensable = true;
+        }
+        let is_wanted = |at: &&IpAddr| {
+            cloud.troubles.is_wanted(**at) || is_earmarked(at) && !is_primary_earmarked
+        };
         eni.missing.extend(eni.warm.iter().filter(is_wanted));
         eni.is_ready &= world
             .view

@@ -148,7 +148,7 @@ impl EniManagerState {
         unfit: &Unfit,
         world: World<'_>,
     ) -> Vec<IpAddr> {
-        let barred = unfit.barred();
+        let barred = unfit.barred(world);
         let mut addresses = Vec::new();
         for (vswitch, families) in vswitches {
             while missing > 0

@@ -22,10 +22,11 @@ pub(super) struct Unfit {
 }
 
 impl Unfit {
-    pub fn barred(&self) -> Barred<'_> {
+    pub fn barred<'a>(&'a self, world: World<'a>) -> Barred<'a> {
         Barred {
             enis: &self.enis,
             addresses: &self.addresses,
+            earmarks: Some(world.view.earmarks()),
         }
     }
 }
@@ -46,7 +47,7 @@ impl EniManagerState {
             let families = Families::of(vswitch);
             if let Some((eni, set)) =
                 self.warm
-                    .take(vswitch.id, families, unfit.barred(), world.facts)
+                    .take(vswitch.id, families, unfit.barred(world), world.facts)
             {
                 let choice = build_choice(&plan, vswitch, eni, set.clone(), Found::Warm(set));
                 return Some(self.propose_bind(add, choice, out));
@@ -100,7 +101,7 @@ impl EniManagerState {
             if rows.any(|row| {
                 self.warm
                     .stock()
-                    .has_any_except(row.id, Families::of(row), unfit.barred())
+                    .has_any_except(row.id, Families::of(row), unfit.barred(world))
             }) {
                 self.run(key, world, out);
             }

@@ -49,7 +49,7 @@ pub(in crate::eni_manager) struct EniDetail {
     /// The static addresses on the ENI that no pod is currently using, grouped by claim.
     pub parked: Vec<Vec<IpAddr>>,
     /// The addresses to remove from the ENI: those that are missing in the cloud, and warm
-    /// (pre-allocated) ones that an administrator wants freed.
+    /// (pre-allocated) ones that are earmarked or that an administrator wants freed.
     pub missing: Vec<IpAddr>,
     /// The addresses that a delayed unassign call may still remove from this ENI. They must not be
     /// assigned to it again yet.

@@ -72,7 +72,10 @@ impl Deferred {
     /// Returns the number of complete address sets that are free, counting both the pool's
     /// addresses and the deferred ones.
     pub fn free_sets(&self, pool: &VSwitchPool, families: Families) -> u128 {
-        let free = |family| pool.available(family) + self.queues[family as usize].len() as u128;
+        let free = |family| {
+            let deferred = self.queues[family as usize].len() as u128;
+            pool.available(family) + pool.remembered(family) + deferred
+        };
         families.iter().map(free).min().unwrap_or(0)
     }
 

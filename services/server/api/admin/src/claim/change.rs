@@ -1,19 +1,14 @@
-//! Handles the admin calls that extend, transfer or move an existing claim.
+//! Handles the admin calls that extend or transfer an existing claim, or end it with its pod.
 
-use super::super::{AdminService, chosen, pod_networking, view};
+use super::super::{AdminService, pod_networking, view};
 use super::{find, missing};
-use berth_domain::address::{AddressRange, Family};
-use berth_domain::command::{Command, ExtendClaim, MoveClaim, TransferClaim};
-use berth_domain::id::{ClaimId, ClaimName, VSwitchName};
-use berth_domain::outcome::Refusal;
-use berth_domain::row::VSwitch;
+use berth_domain::command::{ClaimNote, Command, ExtendClaim, NoteClaim, TransferClaim};
+use berth_domain::id::{ClaimId, ClaimName};
+use berth_domain::version::V13;
 use berth_proto::v1;
-use berthd_api::grpc::authorisation::Role;
-use berthd_api::grpc::decode::{self, name};
+use berthd_api::grpc::decode;
 use berthd_api::grpc::principal::Caller;
-use berthd_leader::Requester;
 use berthd_replica::failure::Failure;
-use std::net::IpAddr;
 
 pub(crate) async fn extend(
     service: &AdminService,
@@ -64,83 +59,34 @@ pub(crate) async fn transfer(
     find_after_change(service, caller, to).await
 }
 
-/// Moves a claim to another vSwitch, where it gets a new address.
-///
-/// This also extends a single-stack claim whose vSwitch has become dual-stack. If the request names
-/// that same vSwitch, the claim can keep its address and gain one of the other IP family.
-pub(crate) async fn relocate(
+/// Records that the claim ends with the pod that still uses it. If `id` is not 0, only the claim
+/// with that ID is concerned.
+pub(super) async fn end_with_pod(
     service: &AdminService,
     caller: &Caller,
-    request: v1::MoveClaimRequest,
-) -> Result<v1::Claim, Failure> {
-    let change = decode::change(request.change)?;
-    let claim = decode::claim_name("name", &request.name)?;
-    let vswitch = name("vswitch", &request.vswitch, VSwitchName::new)?;
-    let ranges = decode::ranges("addresses", &request.addresses)?;
-    let id = id_of(service, &claim).await?;
-    let named = service
-        .requested_addresses(Requester::Claim(claim.clone()), ranges)
-        .await?;
-    let is_operator = caller.role == Role::Operator;
-    let choose = move |ledger: &berth_domain::Ledger| {
-        let row = ledger
-            .vswitch_named(&vswitch)
-            .ok_or_else(|| Refusal::NotFound {
-                what: "vSwitch",
-                name: vswitch.to_string(),
-            })?;
-        let kept = addresses_to_keep(ledger, id, row, &named.ranges)?;
-        if kept.is_empty() && is_operator {
-            let reason =
-                "only an administrator may replace a claim's address; run `berthctl claim move`";
-            return Err(decode::invalid("addresses", reason));
-        }
-        Ok(Command::MoveClaim(MoveClaim {
-            claim: id,
-            vswitch: row.id,
-            addresses: chosen::sets(ledger, row, "addresses", &named, vec![kept])?,
-        }))
-    };
-    service.propose_chosen(caller, change, choose).await?;
-    find_after_change(service, caller, claim).await
-}
-
-/// Returns the addresses that the claim keeps in a move to `vswitch`. If the move only adds a
-/// missing IP family, the claim keeps its current address. Otherwise the list is empty.
-fn addresses_to_keep(
-    ledger: &berth_domain::Ledger,
-    claim: ClaimId,
-    vswitch: &VSwitch,
-    ranges: &[AddressRange],
-) -> Result<Vec<IpAddr>, Refusal> {
-    let Some(claim) = ledger.claim(claim).filter(|row| row.vswitch == vswitch.id) else {
-        return Ok(Vec::new());
-    };
-    let is_unknown = |range: &&AddressRange| vswitch.subnet(Family::of(range.first)).is_none();
-    if let Some(range) = ranges.iter().find(is_unknown) {
-        let reason = format!(
-            "{range} is of an IP family that vSwitch {} does not have; remove it, or add that family to the vSwitch",
-            vswitch.name
-        );
-        return Err(Refusal::Invalid {
-            field: "addresses",
-            reason,
-        });
+    change: &decode::Change,
+    name: ClaimName,
+    id: u64,
+) -> Result<(), Failure> {
+    let note = service.backend.reads.read(move |ledger| {
+        let claim = ledger.claim_named(&name)?;
+        let is_due = ledger.version() >= V13 && !claim.is_ending() && [0, claim.id.0].contains(&id);
+        is_due.then_some(NoteClaim {
+            claim: claim.id,
+            name,
+            note: ClaimNote::Ending,
+        })
+    });
+    if let Some(note) = note.await? {
+        let command = Command::NoteClaim(note);
+        service
+            .propose(caller, change.for_earlier_step(), command)
+            .await?;
     }
-    let is_allowed = |address: &IpAddr| {
-        let is_its_family = |range: &AddressRange| range.first.is_ipv4() == address.is_ipv4();
-        !ranges.iter().any(is_its_family) || ranges.iter().any(|range| range.contains(*address))
-    };
-    let is_kept =
-        vswitch.is_missing_added_family(&claim.addresses) && claim.addresses.iter().all(is_allowed);
-    Ok(if is_kept {
-        claim.addresses.clone()
-    } else {
-        Vec::new()
-    })
+    Ok(())
 }
 
-async fn id_of(service: &AdminService, claim: &ClaimName) -> Result<ClaimId, Failure> {
+pub(super) async fn id_of(service: &AdminService, claim: &ClaimName) -> Result<ClaimId, Failure> {
     let missing = missing(claim);
     let claim = claim.clone();
     let query = service
@@ -150,7 +96,7 @@ async fn id_of(service: &AdminService, claim: &ClaimName) -> Result<ClaimId, Fai
     query.await?.ok_or(Failure::Refused(missing))
 }
 
-async fn find_after_change(
+pub(super) async fn find_after_change(
     service: &AdminService,
     caller: &Caller,
     claim: ClaimName,

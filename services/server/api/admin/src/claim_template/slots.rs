@@ -8,7 +8,7 @@ use super::stored_spelling;
 use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, Family, merge};
 use berth_domain::apply::{SLOTS_MAX, is_adoptable, slots_needing_addresses};
-use berth_domain::choose::addresses_in_ranges;
+use berth_domain::choose::{addresses_in_ranges, former_set};
 use berth_domain::command::{Command, SetClaimTemplate};
 use berth_domain::id::{Generation, VSwitchName};
 use berth_domain::outcome::Refusal;
@@ -217,10 +217,17 @@ fn adoptable(ledger: &Ledger, template: &ClaimTemplate, pod: &NamedPod) -> Optio
 }
 
 /// Returns the current addresses of slot `number` that the template's new list still allows. For
-/// example, a dual-stack slot keeps its IPv4 address if only the IPv6 part of the list changes.
+/// example, a dual-stack slot keeps its IPv4 address if only the IPv6 part of the list changes. A
+/// slot that was deleted gets its former addresses back.
 fn retained_addresses(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAddr> {
-    let claim = ledger.claim_named(&template.name.slot(number));
-    let mut addresses = claim.map_or_else(Vec::new, |claim| claim.addresses.clone());
+    let name = template.name.slot(number);
+    let Some(claim) = ledger.claim_named(&name) else {
+        let former = former_set(ledger, &name, &[template.vswitch], &template.ranges);
+        let mut addresses = former.map(|(_, set)| set).unwrap_or_default();
+        addresses.retain(|at| ledger.holder(*at).is_none());
+        return addresses;
+    };
+    let mut addresses = claim.addresses.clone();
     addresses.retain(|at| {
         template.permits(&[*at])
             && matches!(

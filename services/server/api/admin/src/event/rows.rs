@@ -249,3 +249,23 @@ pub(super) fn acknowledgement(row: &Acknowledgement) -> String {
     let until = berthd_leader::wall_clock::date(row.until_wall_ms);
     format!("acknowledged until {until}: {}", row.reason)
 }
+
+/// Describes a claim's next address and a request to end it, each after a comma.
+pub(super) fn pending_claim_changes(row: &berth_domain::row::Claim) -> String {
+    let addresses = row.next.iter().flat_map(|next| &next.addresses);
+    let next = addresses.map(|address| format!(", next {address}"));
+    let ending = row.is_ending().then(|| ", ends with its pod".to_owned());
+    next.chain(ending).collect()
+}
+
+pub(super) fn earmark(row: &berth_domain::row::Earmark) -> String {
+    let awaited = row
+        .awaited_by
+        .iter()
+        .map(|name| format!("awaited by claim {name}"));
+    let former = row
+        .former
+        .iter()
+        .map(|former| format!("remembered for claim {}", former.name));
+    Vec::from_iter(awaited.chain(former)).join(", ")
+}

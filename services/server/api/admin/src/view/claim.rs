@@ -88,6 +88,28 @@ fn ends_in_ms(ledger: &Ledger, row: &Claim) -> Option<u64> {
     }
 }
 
+/// Returns a sentence on what happens to the claim when its pod is replaced, if it moves or ends.
+pub(crate) fn describe_pending_change(ledger: &Ledger, row: &Claim) -> Option<String> {
+    let name = &row.name;
+    if row.is_ending() {
+        return Some(format!(
+            "Claim {name} ends with this pod, because its IPClaim was deleted; to keep it, run `berthctl claim extend {name} --policy keep`."
+        ));
+    }
+    let next = row.next.as_ref()?;
+    let is_occupied = next.addresses.iter().any(|at| ledger.holder(*at).is_some());
+    let condition = if is_occupied {
+        ", once the pod that has it now has ended"
+    } else {
+        ""
+    };
+    Some(format!(
+        "The next address of claim {name} is {} in vSwitch {}. A new pod takes it{condition}, so restart the pod or its workload.",
+        encode::addresses(&next.addresses).join(" and "),
+        ledger.vswitch(next.vswitch)?.name
+    ))
+}
+
 pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
     let vswitch = ledger
         .vswitch(row.vswitch)
@@ -111,12 +133,18 @@ pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
         ends_in_ms: ends_in_ms(ledger, row),
         security_groups: texts(&row.security_groups),
         is_in_cloud: ledger.is_in_cloud(row),
+        is_ending: row.is_ending(),
         egress: row
             .egress
             .as_ref()
             .map(|state| Box::new(egress(ledger, state))),
         ..Default::default()
     };
+    if let Some(next) = &row.next {
+        let vswitch = ledger.vswitch(next.vswitch);
+        claim.next_vswitch = vswitch.map(|row| row.name.to_string()).unwrap_or_default();
+        claim.next_addresses = encode::addresses(&next.addresses);
+    }
     if let Some(lost) = &row.lost {
         claim.lost_to = lost.owner.to_string();
         claim.lost_since_ms = lost.since_ms;
