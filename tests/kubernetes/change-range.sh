@@ -106,21 +106,19 @@ kubectl rollout restart deployment/web
 await deployment/web
 
 step "a pod with its own claim moves"
-kubectl delete "$(kubectl get ipclaims --output name | grep generated.db-0)" --wait=false
-kubectl delete pod db-0
+retry "$PATIENCE" berthctl claim move default/db-0 --vswitch pods-2
+kubectl rollout restart statefulset/db
 retry "$PATIENCE" has_prefix db-0 10.200.
 
 step "a pod with a chosen address moves"
-kubectl scale statefulset/vault --replicas 0
-kubectl delete ipclaim vault-0
 claim pods-2 10.200.9.7
-kubectl scale statefulset/vault --replicas 1
+kubectl wait --for=condition=Ready ipclaim/vault-0 "--timeout=${PATIENCE}s"
+kubectl rollout restart statefulset/vault
 retry "$PATIENCE" has_prefix vault-0 10.200.9.7
 
 step "a claim of berthctl and a named address move"
-kubectl scale statefulset/cache --replicas 0
 retry "$PATIENCE" berthctl claim move default/cache-0 --vswitch pods-2
-kubectl scale statefulset/cache --replicas 1
+kubectl rollout restart statefulset/cache
 retry "$PATIENCE" has_prefix cache-0 10.200.
 workload Deployment named 1 'berth.io/address: 10.200.9.8'
 await deployment/named

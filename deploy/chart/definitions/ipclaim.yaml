@@ -6,6 +6,7 @@ columns:
   - {name: State, type: string, jsonPath: .status.state}
   - {name: Pod, type: string, jsonPath: .status.pod}
   - {name: Node, type: string, jsonPath: .status.node}
+  - {name: Next, type: string, jsonPath: ".status.nextAddresses[0]"}
 spec:
   required: [vSwitchOptions]
   x-kubernetes-validations:
@@ -22,7 +23,7 @@ spec:
     interface: {type: string, maxLength: 15, pattern: "^[A-Za-z0-9._-]+$", description: "The pod's interface that gets the address. Defaults to eth0."}
     key: {type: string, maxLength: 63, pattern: "^[A-Za-z0-9._-]+$", description: "Gives the address to any pod whose annotation berth.io/claim has this value, one pod at a time."}
     vSwitchOptions: {type: array, minItems: 1, maxItems: 64, items: {type: string}, description: "Names of vSwitches (subnets). The address comes from the first one that has a free address."}
-    addresses: {type: array, items: {type: string}, description: "The address to claim, or a range to choose from; one per IP family. Defaults to the running pod's address, or any free one."}
+    addresses: {type: array, items: {type: string}, description: "The address to claim, or a range to choose from; one per IP family. Defaults to the running pod's address, or any free one. A change takes effect when a new pod starts."}
     securityGroupIDs: {type: array, maxItems: 10, items: {type: string}, description: Security groups of the ENI that carries the address.}
     egress:
       type: object
@@ -60,6 +61,8 @@ spec:
 status:
   vSwitch: {type: string, description: The vSwitch that the addresses belong to.}
   addresses: {type: array, items: {type: string}, description: The claimed addresses.}
+  nextVSwitch: {type: string, description: The vSwitch that nextAddresses belong to.}
+  nextAddresses: {type: array, items: {type: string}, description: "The addresses that replace the claimed ones when a new pod starts. Absent if no change is pending."}
   state: {type: string, description: "One of held (no pod uses the address), bound (a pod uses it), handover (it is moving to another pod), lost (something else in the cloud has taken it) or egress (pods share it for their calls)."}
   pod: {type: string, description: The pod that uses the address.}
   node: {type: string, description: "The node of the pod that uses the address, or the node that announces an egress address."}

@@ -1,8 +1,9 @@
 //! Applies `IPClaim` objects. Each object declares a claim, which is a static address that stays
 //! reserved for as long as the object exists.
 //!
-//! An object normally does not replace an existing claim. The exception is a claim that a pod has
-//! just created, before the operator could apply the object.
+//! If the object names another address than its claim has, that becomes the claim's next address,
+//! which a new pod takes. Only a claim that a pod has just created, before the operator could apply
+//! the object, is replaced at once.
 
 pub(super) mod changes;
 mod egress;
@@ -29,6 +30,10 @@ use super::spec::{Problem, Row, Spec, Target, Versions, ranges, texts};
 /// The release policy of a claim that an IPClaim declares. With any other policy, Berth could
 /// release the address while the IPClaim still exists.
 const POLICY: &str = "never";
+/// The keys under which a row's settings and an object's status show a pending change of the claim.
+/// They are absent while no change is pending.
+const NEXT_ADDRESSES: &str = "nextAddresses";
+pub(super) const IS_ENDING: &str = "isEnding";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -60,9 +65,7 @@ impl Spec for IpClaim {
 
     fn affected_pods(&self, name: &str) -> Result<DeclaredFact, Problem> {
         let named = ranges("addresses", &self.addresses).unwrap_or_default();
-        let singles = named
-            .iter()
-            .filter(|range| !self.key.is_empty() && range.first == range.last);
+        let singles = named.iter().filter(|range| range.first == range.last);
         Ok(DeclaredFact {
             addresses: singles.map(|range| range.first.to_string()).collect(),
             claim: self.identity(name),
@@ -93,47 +96,49 @@ impl Spec for IpClaim {
             at.berth.create_claim(self.to_create(at)).await?;
             return Ok(());
         };
-        if let Some(field) = self.conflict(settings)? {
-            let replacement = CreateClaimRequest {
-                addresses: self.addresses.clone(),
-                ..self.to_create(at)
-            };
-            match at.berth.create_claim(replacement).await {
-                Ok(_) => return Ok(()),
-                Err(error)
-                    if error
-                        .refusal()
-                        .is_some_and(|why| why.code() == RefusalCode::AlreadyExists) => {}
-                Err(error) => return Err(error.into()),
-            }
+        let is_misplaced = self.mismatched_field(settings)?.is_some();
+        let has_other_groups = self.has_other_groups(settings);
+        if (is_misplaced || has_other_groups) && self.replace_young_claim(at).await? {
+            return Ok(());
+        }
+        if has_other_groups {
             let name = self.name(at);
-            let found = &settings[field];
-            let remedy = match field {
-                "securityGroupIDs" => format!(
-                    "stop the pod and run `berthctl claim delete {name}`, which releases the address; the operator then creates the claim again"
-                ),
-                _ => format!(
-                    "stop the pod, and give the claim a new address with `berthctl claim move {name} {}`",
-                    self.move_flags(settings)
-                ),
-            };
+            let found = &settings["securityGroupIDs"];
             let message = format!(
-                "the existing claim {name} has {field} {found}, which this object cannot change; edit the object to match, or {remedy}"
+                "the existing claim {name} has securityGroupIDs {found}, which this object cannot change; edit the object to match, or \
+                 stop the pod and run `berthctl claim delete {name}`; the operator then creates the claim again"
             );
             return Err(Problem::new("Conflict", message));
         }
-        // Set the release policy to "never". If a pod created the claim, this request also makes
-        // the object its owner. That prevents later edits of the object from replacing the claim.
-        if !at.is_owner || settings["policy"] != POLICY {
-            let request = ExtendClaimRequest {
+        if is_misplaced || !settings[NEXT_ADDRESSES].is_null() {
+            let mut vswitches = self.v_switch_options.iter().cloned();
+            let request = MoveClaimRequest {
                 change: at.change(),
                 name: self.name(at),
-                policy: POLICY.to_owned(),
-                for_ms: 0,
+                vswitch: vswitches.next().unwrap_or_default(),
+                other_vswitches: vswitches.collect(),
+                addresses: self.addresses.clone(),
+                is_declared: true,
             };
-            at.berth.extend_claim(request).await?;
+            at.berth.move_claim(request).await?;
+        }
+        // Set the release policy to "never". If a pod created the claim, this request also makes
+        // the object its owner. That prevents later edits of the object from replacing the claim.
+        // It also withdraws the request to end the claim that an earlier object has left.
+        if !at.is_owner || settings["policy"] != POLICY || settings[IS_ENDING] == true {
+            self.keep(at).await?;
         }
         Ok(())
+    }
+
+    async fn keep(&self, at: &Target<'_>) -> Result<(), Error> {
+        let request = ExtendClaimRequest {
+            change: at.change(),
+            name: self.name(at),
+            policy: POLICY.to_owned(),
+            for_ms: 0,
+        };
+        at.berth.extend_claim(request).await.map(drop)
     }
 
     fn is_incomplete(&self, row: &Row) -> bool {
@@ -142,6 +147,7 @@ impl Spec for IpClaim {
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
         let request = DeleteClaimRequest {
+            ends_with_pod: true,
             change: at.change(),
             name: self.name(at),
             override_holder: false,
@@ -209,6 +215,8 @@ impl IpClaim {
         // this claim's vSwitch has only one. Add the address only if this vSwitch has both.
         if !vswitch.ipv4_cidr.is_empty() && !vswitch.ipv6_cidr.is_empty() {
             let request = MoveClaimRequest {
+                is_declared: false,
+                other_vswitches: Vec::new(),
                 change: at.change(),
                 name: self.name(at),
                 vswitch: vswitch.name,
@@ -231,6 +239,7 @@ impl IpClaim {
             _ => self.addresses.clone(),
         };
         CreateClaimRequest {
+            restored_claim_id: 0,
             change: at.change(),
             cluster: at.cluster.to_owned(),
             namespace: at.namespace.to_owned(),
@@ -254,25 +263,22 @@ impl IpClaim {
         texts(former).chain(added).map(str::to_owned).collect()
     }
 
-    /// Returns the flags for `berthctl claim move` that would make the claim match this spec. The
-    /// claim keeps its vSwitch if the spec allows that one.
-    fn move_flags(&self, settings: &Value) -> String {
-        let options = self.v_switch_options.iter();
-        let vswitch = options.min_by_key(|name| settings["vSwitch"] != **name);
-        let flag = format!("--vswitch {}", vswitch.map_or("", String::as_str));
-        self.addresses.iter().fold(flag, |flags, address| {
-            format!("{flags} --address {}", address.replace(' ', ""))
-        })
+    /// Replaces the existing claim, if a pod created it just before this object was applied. Returns
+    /// false if the claim is older.
+    async fn replace_young_claim(&self, at: &Target<'_>) -> Result<bool, Error> {
+        let replacement = CreateClaimRequest {
+            addresses: self.addresses.clone(),
+            ..self.to_create(at)
+        };
+        match at.berth.create_claim(replacement).await {
+            Err(error) if error.code() == RefusalCode::AlreadyExists => Ok(false),
+            created => created.map(|_| true),
+        }
     }
 
-    /// Returns the name of the first setting of an existing claim that contradicts this spec, or
-    /// `None` if the claim matches.
-    fn conflict(&self, settings: &Value) -> Result<Option<&'static str>, Problem> {
+    fn has_other_groups(&self, settings: &Value) -> bool {
         let groups: BTreeSet<&str> = texts(&settings["securityGroupIDs"]).collect();
-        let differ = !groups.into_iter().eq(&self.security_groups);
-        Ok(self
-            .mismatched_field(settings)?
-            .or(differ.then_some("securityGroupIDs")))
+        !groups.into_iter().eq(&self.security_groups)
     }
 
     /// Checks whether a claim's vSwitch and addresses fit this spec. `found` is either the claim's
@@ -319,6 +325,14 @@ impl From<Claim> for Row {
             warnings: Vec::from_iter((!row.lost_to.is_empty()).then_some(lost)),
             unservable: None,
         };
+        if !row.next_addresses.is_empty() {
+            shown.settings[NEXT_ADDRESSES] = json!(row.next_addresses);
+            shown.status[NEXT_ADDRESSES] = json!(row.next_addresses);
+            shown.status["nextVSwitch"] = json!(row.next_vswitch);
+        }
+        if row.is_ending {
+            shown.settings[IS_ENDING] = json!(true);
+        }
         if let Some(state) = row.egress {
             egress::add_to_row(*state, &mut shown);
         }

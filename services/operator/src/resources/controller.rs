@@ -18,6 +18,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::api::{Resources, created_wall_ms, has_finalizer, is_observed};
+use super::claim::IS_ENDING;
 use super::condition::{APPLIED_REASONS, Ready};
 use super::deletion::{Cause, find_cause};
 use super::spec::{
@@ -304,6 +305,14 @@ impl<'a, S: Spec> Controller<'a, S> {
             return Ok(());
         }
         if is_paused(object) {
+            // Pausing must also work while the servers are down, so a failure only gives a warning.
+            if let Err(problem) = self.withdraw_deletion(object).await {
+                let note = format!(
+                    "the operator could not check whether it had already asked to delete this: {}",
+                    problem.message
+                );
+                self.resources.warn(object, &problem.reason, &note).await;
+            }
             return self.resources.set_finalizer(object, false).await;
         }
         match find_cause(&self.resources, object).await? {
@@ -319,12 +328,33 @@ impl<'a, S: Spec> Controller<'a, S> {
                     if since.elapsed() < self.context.finalizer_limit {
                         return self.report(object, &problem.into(), None).await;
                     }
-                    let why = format!("The operator could not delete it: {}", problem.message);
-                    self.report_orphan(object, &why).await;
+                    // A claim that ends with its pod is no orphan.
+                    if !self.is_ending(object).await.unwrap_or(false) {
+                        let why = format!("The operator could not delete it: {}", problem.message);
+                        self.report_orphan(object, &why).await;
+                    }
                 }
             }
         }
         self.resources.set_finalizer(object, false).await
+    }
+
+    /// Returns true if the ledger has recorded the object's deletion, and will carry it out itself.
+    async fn is_ending(&mut self, object: &DynamicObject) -> Result<bool, Problem> {
+        if !S::KIND.holds_addresses() {
+            return Ok(false);
+        }
+        let (spec, at) = self.spec(object)?;
+        let row = self.find(&spec, &at).await?;
+        Ok(row.is_some_and(|row| row.settings[IS_ENDING] == true))
+    }
+
+    async fn withdraw_deletion(&mut self, object: &DynamicObject) -> Result<(), Problem> {
+        if self.is_ending(object).await? {
+            let (spec, at) = self.spec(object)?;
+            spec.keep(&at).await?;
+        }
+        Ok(())
     }
 
     /// Warns that the object was deleted, but its entry stays in the ledger. The event is put on

@@ -74,6 +74,11 @@ pub(super) trait Spec: DeserializeOwned {
 
     async fn delete(&self, at: &Target) -> Result<(), Error>;
 
+    /// Withdraws a request to delete the row, which the ledger records while the row is in use.
+    async fn keep(&self, _at: &Target<'_>) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Returns the problems that the servers report for this kind's ledger rows, keyed by row name.
     /// A row can have such a problem even if it matches its spec.
     async fn troubles(_berth: &Client, _cluster: &str) -> Result<HashMap<String, Problem>, Error> {

@@ -132,7 +132,6 @@ async fn an_adopted_subnet_keeps_its_exclusions(world: &World) {
 async fn a_claim_keeps_its_address(world: &World) {
     let api = &world.api;
     for (name, spec, reason) in [
-        ("db-0", "addresses: [10.5.0.131]", "Conflict"),
         ("db-0", "addresses: ['::ffff:10.5.0.130']", "Applied"),
         ("again", "pod: db-0", "Duplicate"),
         ("vip", "key: vip, addresses: [10.5.0.130]", "AddressInUse"),

@@ -43,6 +43,7 @@ async fn only_its_own_deletion_frees_a_claim() {
     api.reason(&used, "InUse").await;
     api.event(used.trim_start_matches("ipclaims/"), "InUse")
         .await;
+    assert!(world.claim("used").await.expect("in use").is_ending);
     api.kubernetes
         .end("/api/v1/namespaces/shop/pods/used")
         .await;
@@ -71,7 +72,7 @@ async fn only_its_own_deletion_frees_a_claim() {
 }
 
 /// Promise: `kubectl replace --force` of an exported object keeps the address and the policy. A
-/// plain deletion frees it (the control).
+/// plain deletion frees it (the control), until a user-written object declares the claim again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forced_replacement_keeps_the_address() {
     let world = World::start().await;
@@ -93,6 +94,11 @@ async fn a_forced_replacement_keeps_the_address() {
     api.reason(&object, "Applied").await;
     api.kubectl(&format!("delete --namespace=shop {object}"));
     assert_eq!(world.claim("stopped").await, None);
+
+    api.declare("IPClaim", "stopped", "vSwitchOptions: [storage]")
+        .expect("valid");
+    let status = api.reason("ipclaims/stopped", "Applied").await;
+    assert_eq!(status["addresses"][0], before.addresses[0]);
 }
 
 /// Promise: no address goes with its namespace, even if that is forced and restored while no

@@ -109,8 +109,19 @@ async fn an_adopted_claim_stays(world: &World) {
     ] {
         let own = address(world, &create(world, name, annotation).await).await;
         claim(world, name, &own, "Applied").await;
-        claim(world, name, "10.5.0.151", "Conflict").await;
-        assert_eq!(world.claim(name).await.expect("there").holder_pod, name);
+        // An edit only sets the next address, and reverting the edit cancels that.
+        for (declared, next) in [("10.5.0.151", &["10.5.0.151"][..]), (&own, &[])] {
+            claim(world, name, declared, "Applied").await;
+            let row = world.claim(name).await.expect("there");
+            assert_eq!(row.holder_pod, name);
+            assert_eq!(row.addresses, [own.as_str()]);
+            assert_eq!(row.next_addresses, next);
+            let status = world
+                .api
+                .reason(&format!("ipclaims/{name}"), "Applied")
+                .await;
+            assert_eq!(status["nextAddresses"][0].as_str(), next.first().copied());
+        }
     }
     // As `helm uninstall` does it: the object does not wait for a terminating pod.
     world

@@ -3,7 +3,7 @@
 //!
 //! The ledger is the source of truth, so a generated object declares nothing. The object's name
 //! contains the claim's id, and deleting the object can free only that claim. Creating the object
-//! again soon afterwards, as `kubectl replace --force` does, undoes that deletion.
+//! again, as `kubectl replace --force` does, undoes that deletion.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use berth_conventions::generated_claim;
 use berth_proto::v1::{
-    Change, Claim, CreateClaimRequest, DeleteClaimRequest, ListClaimsRequest, RefusalCode,
-    is_egress_claim,
+    Change, Claim, CreateClaimRequest, DeleteClaimRequest, ExtendClaimRequest, ListClaimsRequest,
+    RefusalCode, is_egress_claim,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -46,18 +46,11 @@ use crate::resources::{Context, DEBOUNCE, Kind};
 /// generated objects for user-written ones.
 const CLUSTER_VERSION_MIN: u32 = 11;
 /// How often to retry freeing a claim whose IPClaim was deleted while a pod still uses the address.
-/// The interval is short, so that the claim is freed soon after the pod ends. Otherwise the pod's
-/// replacement would take the claim again.
+/// The ledger has recorded the request, so this only decides how soon the object disappears.
 const RETRY_DELETE_EVERY: Duration = Duration::from_secs(2);
 /// How long to wait before retrying a namespace that refused a new object. Claims outlive their
 /// namespaces, so the namespace may be gone for good.
 const RETRY_NAMESPACE_AFTER: Duration = Duration::from_secs(60);
-/// How long the deletion of a generated IPClaim can be undone. If the IPClaim is created again
-/// within this time, its freed claim is restored.
-///
-/// `kubectl replace --force` needs this. That command deletes all its objects, waits for up to five
-/// minutes, and then creates them again.
-const UNDO_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Keeps the generated IPClaim objects in line with the ledger's claims. Work is queued per object,
 /// so the cost of a change does not grow with the number of claims.
@@ -82,9 +75,6 @@ struct Generator<'a> {
     failed: HashSet<Key>,
     /// The namespaces in which Kubernetes has recently refused to create an IPClaim.
     refusing_namespaces: HashMap<String, Refusal>,
-    /// The claims that were freed within the last `UNDO_WITHIN`, indexed by the key of the deleted
-    /// IPClaim. Each claim is stored with the time at which it was freed.
-    freed: HashMap<Key, (Instant, Claim)>,
 }
 
 /// A failed attempt to create an IPClaim in a namespace.
@@ -122,7 +112,6 @@ pub(in crate::resources) async fn run(
         due: HashSet::new(),
         failed: HashSet::new(),
         refusing_namespaces: HashMap::new(),
-        freed: HashMap::new(),
     };
     let mut task = context
         .runner
@@ -170,7 +159,6 @@ impl Generator<'_> {
         self.changed.clear();
         self.refusing_namespaces
             .retain(|_, refusal| refusal.at.elapsed() < RETRY_NAMESPACE_AFTER);
-        self.freed.retain(|_, (at, _)| at.elapsed() < UNDO_WITHIN);
         let last = std::mem::take(&mut self.claims);
         let quiet_revision = last.revision.filter(|_| last.volatile.is_empty());
         if self.is_allowed().await {
@@ -312,7 +300,10 @@ impl Generator<'_> {
                 self.failed.insert(key.clone());
                 Ok(())
             }
-            (Some(object), _) if self.freed.contains_key(key) => self.undo(key, &object).await,
+            // The generator gives each of its objects a status, so a user has created this one.
+            (Some(object), _) if is_new(&object) && self.has_lost_claim(key).await? => {
+                self.restore(key, &object).await
+            }
             (Some(object), claim) => self.update(&object, claim).await,
             // Generate an object only after all user-written IPClaims for this claim have been
             // processed. One of them may have just created the claim and be about to become its
@@ -393,31 +384,45 @@ impl Generator<'_> {
         outcome
     }
 
-    /// Undoes the deletion of a generated IPClaim. The deletion freed a claim, and somebody has now
-    /// created the IPClaim again. This function recreates the claim with the same addresses. Freed
-    /// addresses have a cooldown period, during which no other claim can take them.
-    ///
-    /// The new claim has a new id, and a generated IPClaim's name depends on that id. So the
-    /// IPClaim is later replaced by one with another name.
-    async fn undo(&mut self, key: &Key, object: &DynamicObject) -> Result<(), Trouble> {
-        let request = self
-            .freed
-            .get(key)
-            .and_then(|(_, claim)| recreation(claim, object));
-        if let Some(request) = request {
-            let created = self.context.berth.create_claim(request).await;
-            if let Err(error) = created
-                && error.code() != RefusalCode::AlreadyExists
-            {
-                let mut problem = Problem::from(error);
-                let namespace = object.namespace().unwrap_or_default();
-                problem.message = hide_holder(&problem.message, self.context.cluster, &namespace);
-                self.due.insert(key.clone());
-                return self.report(object, &problem.into(), None).await;
-            }
+    /// Returns true if the claim that this object was generated for no longer exists.
+    async fn has_lost_claim(&self, key: &Key) -> Result<bool, Trouble> {
+        match self.claims_by_key.get(key) {
+            Some(shown) => self.has_just_ended(key, &shown.claim()).await,
+            None => Ok(true),
         }
-        self.freed.remove(key);
-        self.update(object, None).await
+    }
+
+    /// Undoes the deletion of a generated IPClaim that a user has created again. The servers create
+    /// the claim again, unless its address has gone to another pod or claim.
+    ///
+    /// The new claim has a new id, and a generated IPClaim's name depends on that id. So this object
+    /// is then replaced by one with another name.
+    async fn restore(&mut self, key: &Key, object: &DynamicObject) -> Result<(), Trouble> {
+        let request = CreateClaimRequest {
+            change: Some(describe_change(object, "was created again")),
+            cluster: self.context.cluster.to_owned(),
+            namespace: key.namespace().to_owned(),
+            restored_claim_id: generated_claim::id(key.name()).unwrap_or_default(),
+            // The pod may have got another claim since the old one was freed. Setting this time
+            // makes the request replace that other claim.
+            declared_wall_ms: created_wall_ms(object),
+            ..CreateClaimRequest::default()
+        };
+        let is_final = [
+            RefusalCode::AlreadyExists,
+            RefusalCode::NotFound,
+            RefusalCode::Invalid,
+        ];
+        match self.context.berth.create_claim(request).await {
+            Err(error) if !is_final.contains(&error.code()) => {
+                let mut problem = Problem::from(error);
+                problem.message =
+                    hide_holder(&problem.message, self.context.cluster, key.namespace());
+                self.due.insert(key.clone());
+                self.report(object, &problem.into(), None).await
+            }
+            _ => self.update(object, None).await,
+        }
     }
 
     /// Updates a generated object's status and finalizer. If its claim is gone, or its spec no
@@ -452,8 +457,9 @@ impl Generator<'_> {
         if !has_finalizer(&object) {
             return Ok(());
         }
-        if (claim.is_some() || is_outage)
-            && !is_paused(&object)
+        if is_paused(&object) {
+            self.withdraw_deletion(&object, claim).await?;
+        } else if (claim.is_some() || is_outage)
             && find_cause(&self.resources, &object).await? == Cause::Object
         {
             let Some(claim) = claim else {
@@ -471,12 +477,32 @@ impl Generator<'_> {
                     self.due.insert(key.clone());
                     return self.report(&object, &problem.into(), Some(claim)).await;
                 }
-                _ => {
-                    self.freed.insert(key.clone(), (Instant::now(), claim));
-                }
+                _ => {}
             }
         }
         Ok(self.resources.set_finalizer(&mut object, false).await?)
+    }
+
+    /// Withdraws the request to end the claim, because its terminating object has been paused.
+    async fn withdraw_deletion(
+        &self,
+        object: &DynamicObject,
+        claim: Option<Claim>,
+    ) -> Result<(), Trouble> {
+        let Some(shown) = claim else {
+            return Ok(());
+        };
+        let current = changes::find(self.context.berth, shown.name).await?;
+        if let Some(claim) = current.filter(|claim| claim.is_ending && claim.id == shown.id) {
+            let request = ExtendClaimRequest {
+                change: Some(describe_change(object, "was paused")),
+                name: claim.name,
+                policy: claim.policy,
+                for_ms: 0,
+            };
+            self.context.berth.extend_claim(request).await?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, object: &DynamicObject, claim: &Claim) -> Result<(), Problem> {
@@ -488,6 +514,7 @@ impl Generator<'_> {
             ));
         }
         let request = DeleteClaimRequest {
+            ends_with_pod: true,
             change: Some(describe_change(object, "was deleted")),
             name: claim.name.clone(),
             claim_id: claim.id,
@@ -528,29 +555,9 @@ impl Refusal {
     }
 }
 
-/// Builds the request that creates a freed claim again. Returns `None` for a virtual machine's
-/// claim, which only the servers can create.
-fn recreation(claim: &Claim, object: &DynamicObject) -> Option<CreateClaimRequest> {
-    let (pod, key) = match identity(claim).split_once('=') {
-        None => (identity(claim), ""),
-        Some(("key", key)) => ("", key),
-        Some(_) => return None,
-    };
-    Some(CreateClaimRequest {
-        change: Some(describe_change(object, "was created again")),
-        cluster: claim.cluster.clone(),
-        namespace: claim.namespace.clone(),
-        pod: pod.to_owned(),
-        key: key.to_owned(),
-        vswitch: claim.vswitch.clone(),
-        other_vswitches: Vec::new(),
-        addresses: claim.addresses.clone(),
-        policy: claim.policy.clone(),
-        security_groups: claim.security_groups.clone(),
-        // The servers may have created another claim for the pod since the old one was freed.
-        // Setting this time makes the request replace that other claim.
-        declared_wall_ms: created_wall_ms(object),
-    })
+/// Returns true if the object's status has never shown a claim.
+fn is_new(object: &DynamicObject) -> bool {
+    object.data["status"]["addresses"].is_null()
 }
 
 /// Describes a ledger change that `object` has caused. The ledger's history shows this text as the
