@@ -8399,6 +8399,12 @@ pub struct CopyLedgerRequest {
     /// The last revision at which that copy was current. 0 = send a copy even if nothing has changed.
     #[prost(uint64, tag = "2")]
     pub checked_revision: u64,
+    /// The caller's Kubernetes cluster. Empty = the caller does not know MergeCopy.
+    #[prost(string, tag = "3")]
+    pub cluster: ::prost::alloc::string::String,
+    /// Send only the first message, and no copy.
+    #[prost(bool, tag = "4")]
+    pub only_compare: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CopyLedgerResponse {
@@ -8416,6 +8422,46 @@ pub struct CopyLedgerResponse {
     /// The next part. It may contain BGP passwords.
     #[prost(bytes = "bytes", tag = "5")]
     pub part: ::prost::bytes::Bytes,
+    /// The caller must call MergeCopy before it gets a new copy.
+    #[prost(bool, tag = "6")]
+    pub is_wanted: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MergeCopyRequest {
+    /// The caller's Kubernetes cluster. This field and the next two are read from the first message.
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    /// Absent = the caller has no copy.
+    #[prost(message, optional, tag = "2")]
+    pub copy: ::core::option::Option<LedgerCopy>,
+    /// An administrator has chosen an older state, so only the copy's revocations are merged.
+    #[prost(bool, tag = "3")]
+    pub is_dismissed: bool,
+    /// The part of the copy that `part` continues, counted from 0.
+    #[prost(uint32, tag = "4")]
+    pub part_number: u32,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub part: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "6")]
+    pub claims: ::prost::alloc::vec::Vec<ShownClaim>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MergeCopyResponse {}
+/// A claim as its generated IPClaim shows it.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShownClaim {
+    /// "cluster/namespace/name".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    #[prost(string, repeated, tag = "3")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the object was created, in ms since 1970.
+    #[prost(uint64, tag = "4")]
+    pub created_wall_ms: u64,
 }
 /// The description of a copy. The ConfigMap berth-copy stores it, so it stays readable for ever.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8781,6 +8827,24 @@ pub mod recovery_client {
                 )
                 .await
         }
+        /// Merges the operator's copy and the generated IPClaims into the open recovery. If none is open, and they show that the ledger has
+        /// lost data, it begins one. Needs cluster version 13.
+        pub async fn merge_copy(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::MergeCopyRequest>,
+        ) -> rpc::Reply<super::MergeCopyResponse> {
+            rpc::ready(&mut self.0).await?;
+            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
+                "/berth.v1.Recovery/MergeCopy",
+            );
+            self.0
+                .client_streaming(
+                    request.into_streaming_request(),
+                    path,
+                    tonic_prost::ProstCodec::default(),
+                )
+                .await
+        }
     }
 }
 pub mod recovery_server {
@@ -8826,6 +8890,10 @@ pub mod recovery_server {
             &self,
             request: tonic::Request<super::CopyLedgerRequest>,
         ) -> rpc::Reply<Self::CopyLedgerStream>;
+        async fn merge_copy(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::MergeCopyRequest>>,
+        ) -> rpc::Reply<super::MergeCopyResponse>;
     }
     #[derive(Debug)]
     pub struct RecoveryServer<T>(Arc<T>, rpc::Limits);
@@ -8985,6 +9053,22 @@ pub mod recovery_server {
                             limits
                                 .server(tonic_prost::ProstCodec::default())
                                 .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
+                "/berth.v1.Recovery/MergeCopy" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.merge_copy(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .client_streaming(handler, request)
                                 .await,
                         )
                     })

@@ -480,4 +480,19 @@ impl Client {
     }
 }
 
+impl Client {
+    /// Sends the operator's copy of the claims and settings to servers that have lost data, and
+    /// returns when they have merged it.
+    pub fn merge_copy(
+        &self,
+        messages: Vec<MergeCopyRequest>,
+    ) -> BoxFuture<'_, Result<MergeCopyResponse, Error>> {
+        run(self, REPEATABLE, (), move |channel, request| {
+            let request = request.map(|()| futures::stream::iter(messages.clone()));
+            async move { RecoveryClient::new(channel).merge_copy(request).await }
+        })
+        .boxed()
+    }
+}
+
 impl Carried for () {}

@@ -34,6 +34,7 @@ mod given;
 mod identity;
 mod integrity;
 mod lend;
+mod merge_copy;
 mod migration;
 mod move_claim;
 mod next_address;
@@ -90,11 +91,13 @@ pub(crate) use bind::addresses::is_shared_eni_primary;
 pub use bind_all::{INTERFACES_MAX, Interface, check_interfaces};
 pub use confirm_node::LIVE_MAX;
 pub(crate) use confirm_node::resolve_stray;
+pub(crate) use create_claim::new_claim;
 pub use create_claim::{find_adoptable_allocation, is_adoptable};
 pub use earmark::FORMER_ADDRESSES_MAX;
 pub use egress::{ANNOUNCERS_MAX, check_egress_spec};
 pub(crate) use given::check_in_range;
 pub use given::in_use_error;
+pub(crate) use merge_copy::updated_claim;
 pub use reclaim::settled_at_ms;
 pub use recover::{JUMP_MIN, revision_jump};
 pub use set_claim_template::{SLOTS_MAX, slots_needing_addresses};
@@ -175,6 +178,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::Rehearse(_) => rehearse::decide(context),
         Command::Recover(command) => recover::decide(context, proposal, command),
         Command::ConfirmNode(command) => confirm_node::decide(context, command),
+        Command::MergeCopy(command) => merge_copy::decide(context, command),
         Command::BeginJob(command) => begin_job::decide(context, command),
         Command::AdvanceJob(command) => advance_job::decide(context, command),
         Command::NoteCloud(command) => note_cloud::decide(context, command),

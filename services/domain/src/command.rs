@@ -21,6 +21,7 @@ mod identity;
 mod import;
 mod job;
 mod lend;
+mod merge_copy;
 mod next_address;
 mod notes;
 mod pod_networking;
@@ -46,6 +47,7 @@ pub use identity::{SetNodeCertificate, SetRevoked};
 pub use import::{DescribeClaim, Import, ImportStep};
 pub use job::{AdvanceJob, BeginJob, NoteForeign, Plan, Report};
 pub use lend::{BindLent, Lend};
+pub use merge_copy::MergeCopy;
 pub use next_address::{AwaitAddress, SetNextAddress, TakeNextAddress};
 pub use notes::{Note, NoteVSwitch};
 pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
@@ -99,6 +101,8 @@ stored! {
         Recover(command: Recover) = 29 hashed 13,
         /// Reports the pods that run on a node, after a recovery.
         ConfirmNode(command: ConfirmNode) = 30 hashed 14,
+        /// Takes over a row from the operator's copy of the claims and settings, in a recovery.
+        MergeCopy(command: MergeCopy) = 970 hashed 207,
         /// Starts a cloud job, which records a planned change to an ENI before any cloud API call
         /// is made.
         BeginJob(command: BeginJob) = 33 hashed 17,
@@ -608,6 +612,7 @@ pub const NAMES: &[&str] = &[
     "rehearse",
     "recover",
     "confirm-node",
+    "merge-copy",
     "begin-job",
     "advance-job",
     "note-foreign",
@@ -695,6 +700,7 @@ impl Command {
             Self::Rehearse(_) => "rehearse",
             Self::Recover(_) => "recover",
             Self::ConfirmNode(_) => "confirm-node",
+            Self::MergeCopy(_) => "merge-copy",
             Self::BeginJob(_) => "begin-job",
             Self::AdvanceJob(_) => "advance-job",
             Self::NoteCloud(_) => "note-cloud",

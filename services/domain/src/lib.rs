@@ -14,6 +14,7 @@ pub mod id;
 pub mod invariant;
 pub mod ledger;
 pub mod lending;
+pub mod merge;
 #[cfg(test)]
 mod old_rules;
 pub mod outcome;

@@ -21,7 +21,7 @@ mod tenants;
 mod terway;
 mod vswitch;
 
-pub(crate) use api::{FIELD_MANAGER, Kind, Resources};
+pub(crate) use api::{FIELD_MANAGER, Kind, Resources, created_wall_ms};
 pub(crate) use controller::is_paused;
 pub(crate) use outside::is_announced;
 // These are exported so that a test can run them against a real server.
@@ -40,6 +40,7 @@ use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 use crate::feed::Feed;
 use crate::follower::FollowerUpdate;
 use crate::runner::Runner;
+use crate::servers::Apis;
 use crate::{Error, cluster};
 use declared::Declared;
 use queue::Queue;
@@ -55,6 +56,8 @@ struct Context<'a> {
     kubernetes: &'a kube::Client,
     berth: &'a Client,
     runner: &'a Runner,
+    /// The clients that read Kubernetes' copy of the claims and settings.
+    apis: Apis,
     /// The name of this Kubernetes cluster in Berth, which is the first part of every claim's name.
     cluster: &'a str,
     /// The namespace in which the operator runs.
@@ -79,6 +82,7 @@ pub(crate) async fn run(
         kubernetes,
         berth,
         runner,
+        apis: Apis::new(arguments, kubernetes),
         cluster: &arguments.cluster,
         namespace: &arguments.lease.lease_namespace,
         has_chart: arguments.chart.subnets.is_some(),

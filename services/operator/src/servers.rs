@@ -12,6 +12,7 @@ mod hosts;
 mod mirror;
 mod nodes;
 mod observe;
+mod offer;
 mod pods;
 mod probe;
 mod record;
@@ -19,8 +20,10 @@ mod report;
 mod steps;
 mod volumes;
 
+pub(crate) use apis::Apis;
 pub use hosts::{CONFIG_MAP as HOSTS, text as hosts_text};
 pub use mirror::{mirror, watch_config_map};
+pub(crate) use offer::was_ledger_complete;
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -35,7 +38,6 @@ use crate::Error;
 use crate::arguments::Arguments;
 use crate::cache::Cache;
 use crate::runner::Runner;
-use apis::Apis;
 use controller::Controller;
 
 /// The shortest pause between two rounds of the tasks that watch the server pods. A starting pod
@@ -75,10 +77,10 @@ pub async fn manage(
     runner: &Runner,
     restores: watch::Receiver<()>,
 ) -> Error {
-    let Some(selector) = &arguments.chart.servers else {
-        return pending().await;
-    };
     let apis = &Apis::new(arguments, kubernetes);
+    let Some(selector) = &arguments.chart.servers else {
+        match offer::answer_recoveries(apis, berth, runner).await {}
+    };
     let pods = follow_pods(apis, runner, selector);
     let controller = Controller::new(apis, berth, runner, arguments.chart.auto_rebuild, restores);
     let copy = copy::keep(apis, berth, runner, controller.is_cut_off.subscribe());

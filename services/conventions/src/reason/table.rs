@@ -508,11 +508,14 @@ reasons! {
             "the operator rebuilt the cluster in the last week, because its servers' nodes were deleted",
             "read what was lost, and acknowledge the finding";
         LedgerRolledBack(Cluster: Warning) alert "",
-            "the ledger was older than its nodes, and has recovered from their reports",
+            "the ledger was older than its nodes or Kubernetes' copy, and has recovered from them",
             "find out why the servers lost data, and repeat the lost changes";
         NodeNotReported(Node: Error) alert "BerthCheckFails",
             "the node has not reported its pods since the ledger was rolled back",
             "start its agent, or remove the node if it is gone";
+        CopyAwaited(Cluster: Error) alert "BerthCheckFails",
+            "the ledger was rolled back, and new pods wait for the operator's copy of the claims and settings",
+            "start the operator";
         ReportsPending(Cluster: Note) alert "",
             "a new leader has not heard all agents and the operator yet",
             "ask again in a minute";

@@ -142,7 +142,7 @@ fn warm_on_eni(context: &Context, addresses: &[IpAddr]) -> Option<OnEni> {
 
 /// Builds a new, unused claim without addresses. A TTL does not start until the claim's first pod
 /// is gone.
-pub(super) fn new_claim(context: &Context, id: ClaimId, name: &ClaimName, policy: Policy) -> Claim {
+pub(crate) fn new_claim(context: &Context, id: ClaimId, name: &ClaimName, policy: Policy) -> Claim {
     Claim {
         id,
         name: name.clone(),

@@ -286,7 +286,7 @@ fn check_exclusions(exclusions: &[AddressRange], row: &VSwitch) -> Result<(), Re
     Ok(())
 }
 
-fn check_overlap(context: &Context, subnet: &Subnet) -> Result<(), Refusal> {
+pub(super) fn check_overlap(context: &Context, subnet: &Subnet) -> Result<(), Refusal> {
     let (first, last) = subnet.span();
     let Some(other) = context.ledger.vswitches.overlapping(first, last) else {
         return Ok(());

@@ -78,6 +78,7 @@ pub(super) fn decide(
         restored_wall_ms: (ledger.version() >= V8).then(|| restored_wall_ms(context, command.kind)),
         copied: None,
         earlier_loss: ledger.last_loss().filter(|_| ledger.version() >= V11),
+        offered_by: Vec::new(),
     };
     changes.push(Change::Recovery {
         before,

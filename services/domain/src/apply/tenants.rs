@@ -109,6 +109,7 @@ pub(super) fn check_room_to_wait(ledger: &Ledger, name: &ClaimName) -> Result<()
 fn only_records_existing_use(command: &Command) -> bool {
     match command {
         Command::BindLent(lent) => lent.given_wall_ms.is_some(),
+        Command::MergeCopy(_) => true,
         Command::Adopt(_) | Command::ConfirmNode(_) | Command::Recover(_) | Command::Repair(_) => {
             true
         }

@@ -136,6 +136,7 @@ impl Command {
                 let binds = all.binds.iter().map(|bind| version_for_bind(&bind.claim));
                 binds.fold(V4, Ord::max)
             }
+            Self::MergeCopy(_) => crate::version::V13,
             Self::Recover(recover) if recover.kind.is_in_place() => V8,
             Self::ConfirmNode(report) if matches!(report.word, Word::Timeout | Word::Outvoted) => {
                 V8

@@ -39,12 +39,13 @@ pub(super) fn stray_addresses_are_withheld(ledger: &Ledger) -> Result<(), Violat
 }
 
 /// Checks that a command assigned no address while a recovery was open (invariant A2). The recovery
-/// itself and the nodes' reports are exempt. `before` is the ledger before the command.
+/// itself, the nodes' reports and the operator's copy are exempt. `before` is the ledger before the
+/// command.
 pub fn nothing_assigned_during_recovery(
     before: &Ledger,
     group: &EventGroup,
 ) -> Result<(), Violation> {
-    if !before.is_recovering() || matches!(group.cause, "confirm-node" | "recover") {
+    if !before.is_recovering() || matches!(group.cause, "confirm-node" | "recover" | "merge-copy") {
         return Ok(());
     }
     for change in &group.changes {

@@ -88,6 +88,8 @@ pub fn cooling_period_respected(group: &EventGroup) -> Result<(), Violation> {
             && !matches!(Phase::of(after.as_ref()), Phase::Cooling | Phase::Releasing)
             // A node's report after a recovery may show that a pod already had the address.
             && group.cause != "confirm-node"
+            // The operator's copy may show that a claim already had the address.
+            && group.cause != "merge-copy"
             // The pod that had the address may request it again once its old interface is gone.
             && group.cause != "reclaim"
             // Withholding the address does not give it to any pod.

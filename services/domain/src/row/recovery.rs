@@ -17,8 +17,9 @@ use std::sync::Arc;
 /// confirms that there are no such nodes, or that they are gone.
 pub const UNKNOWN_NODES: NodeId = NodeId(0);
 
-/// How long a recovery waits for the nodes' reports if it happens in the running cluster (see
-/// [`RecoveryKind::is_in_place`]). It equals three session renewal intervals.
+/// How long a recovery waits for a silent node if it happens in the running cluster (see
+/// [`RecoveryKind::is_in_place`]), and Kubernetes reports that node's pods. It equals three session
+/// renewal intervals.
 pub const REPORTS_WITHIN_MS: u64 = 45_000;
 
 /// The reason for a recovery, which determines what the ledger may have missed.
@@ -75,12 +76,15 @@ stored! {
         /// [`crate::ledger::Position::restored_wall_ms`]. `None` before cluster version 8.
         pub restored_wall_ms: Option<u64> = 560 => late,
         /// The operator keeps a copy of the claims and settings in Kubernetes. If the recovery
-        /// applied that copy on top of the backup, this is the copy's revision. Recorded from
+        /// applied that copy on top of its own data, this is the copy's revision. Recorded from
         /// cluster version 10 on.
         pub copied: Option<Revision> = 820 => (hash_copied),
         /// The revision of the last recovery before this one that may have lost claims. It is taken
         /// from [`Recovery::last_loss`] of the previous row. Recorded from cluster version 11 on.
         pub earlier_loss: Option<Revision> = 840 => (hash_earlier_loss),
+        /// The Kubernetes clusters whose operators have given this recovery their copy and their
+        /// generated IPClaims. Recorded from cluster version 13 on.
+        pub offered_by: Vec<ClusterName> = 860 => (hash_offered_by),
     }
 }
 
@@ -153,6 +157,13 @@ fn hash_copied(row: &Recovery, to: &mut Writer<'_>) {
 
 fn hash_earlier_loss(row: &Recovery, to: &mut Writer<'_>) {
     to.marked(84, &row.earlier_loss);
+}
+
+fn hash_offered_by(row: &Recovery, to: &mut Writer<'_>) {
+    if !row.offered_by.is_empty() {
+        to.no_text(86);
+        to.put(&row.offered_by);
+    }
 }
 
 impl ReportedBind {
@@ -281,7 +292,7 @@ impl Recovery {
                 Some(node) => {
                     name(*node).map_or_else(|| format!("node with ID {node}"), |name| name.to_string())
                 }
-                None if self.kind.is_in_place() => "any nodes that the ledger has lost".into(),
+                None if self.kind.is_in_place() => "any nodes that the ledger has lost, and the operator; see `berthctl recover status`".into(),
                 None => "any nodes that joined after the backup; if there are none, run `berthctl recover confirm --unknown-nodes`".into(),
             },
         }
@@ -332,7 +343,7 @@ impl RecoveryKind {
     }
 
     /// Returns true if the running cluster recovers in place and keeps its ID. Such a recovery
-    /// waits at most [`REPORTS_WITHIN_MS`] for the nodes' reports.
+    /// may end without some nodes' reports after [`REPORTS_WITHIN_MS`].
     pub fn is_in_place(self) -> bool {
         matches!(self, Self::RolledBack | Self::Reinstated)
     }

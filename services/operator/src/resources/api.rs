@@ -83,7 +83,7 @@ pub fn explain_failed_write(failure: &Failure) -> Option<String> {
 
 impl Kind {
     pub(crate) const VSWITCH: Self = Self::ours("VSwitch", "vswitches");
-    pub(super) const CLAIM: Self = Self::ours("IPClaim", "ipclaims");
+    pub(crate) const CLAIM: Self = Self::ours("IPClaim", "ipclaims");
     pub(super) const CLAIM_TEMPLATE: Self = Self::ours("IPClaimTemplate", "ipclaimtemplates");
     pub(crate) const NODE_POOL: Self = Self::ours("NodePool", "nodepools");
     pub(super) const POD_NETWORKING: Self = Self::ours("PodNetworking", "podnetworkings");

@@ -21,6 +21,12 @@ use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND, with_timeout};
 pub struct Apis {
     pub kubernetes: kube::Client,
     pub namespace: String,
+    /// The name of this Kubernetes cluster in Berth.
+    pub cluster: String,
+    /// True if the operator manages the servers, and so keeps a copy of the claims and settings.
+    pub keeps_copy: bool,
+    /// True if the operator applies and generates Berth's custom resources.
+    pub has_objects: bool,
     /// The label selector for the servers' StatefulSet and pods.
     pub selector: ListParams,
     pub pods: Api<Pod>,
@@ -39,6 +45,9 @@ impl Apis {
         Self {
             kubernetes: kubernetes.clone(),
             namespace: namespace.clone(),
+            cluster: arguments.cluster.clone(),
+            keeps_copy: arguments.chart.servers.is_some(),
+            has_objects: arguments.objects.enabled || arguments.chart.subnets.is_some(),
             selector: ListParams::default()
                 .labels(arguments.chart.servers.as_deref().unwrap_or_default()),
             pods: Api::namespaced(kubernetes.clone(), namespace),

@@ -1,5 +1,6 @@
 //! Stores a copy of the ledger's claims and settings in Kubernetes, from which the cluster can be
-//! rebuilt. The leading server produces the copy, and this module only stores it.
+//! rebuilt. The leading server produces the copy, and this module only stores it. If the
+//! servers have lost data, they get the copy back first (see [`super::offer`]).
 //!
 //! A copy is split across several Secrets. There are three sets of such Secrets, called slots, and
 //! the ConfigMap `berth-copy` says which slots are in use. A new copy is written to an unused slot,
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::apis::{Apis, save, value};
+use super::offer;
 use crate::chain;
 use crate::failure::{Failure, with_timeout};
 use crate::runner::{Runner, TaskError, is_outage};
@@ -32,9 +34,9 @@ const SLOTS: [&str; 3] = ["a", "b", "c"];
 /// The most data that Kubernetes allows in one Secret.
 const SECRET_BYTES_MAX: usize = 1 << 20;
 /// How often the leader is asked whether the claims or settings have changed.
-const ASK_EVERY: Duration = Duration::from_secs(2);
+pub const ASK_EVERY: Duration = Duration::from_secs(2);
 /// The longest wait for each message while the leading server streams the copy to the operator.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+pub const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// How often the stored Secrets are compared with the ledger, even if the ledger has not changed.
 /// Any Secret that differs is rewritten, so a deleted Secret is restored.
 const VERIFY_EVERY: Duration = Duration::from_secs(300);
@@ -45,9 +47,11 @@ const PROBLEM: &str = "problem";
 /// The key under which the nodes' last known addresses are stored. It is in the first Secret of the
 /// copy.
 const NODES: &str = "nodes";
-const IS_BEHIND: &str = "the servers' ledger lacks changes that Kubernetes' copy of the claims and settings has, so the operator \
-    neither updates that copy nor rebuilds from it. To go back to the copy, run `kubectl berth restore --force --copy only`; to keep the \
-    ledger, delete the ConfigMap berth-copy";
+/// The key under which each Secret has its part of the copy.
+const PART: &str = "part";
+const IS_FOREIGN: &str = "Kubernetes' copy of the claims and settings belongs to another installation, or to a cluster that has \
+    replaced these servers, so the operator neither updates that copy nor rebuilds from it. To go back to that ledger, run `kubectl berth \
+    restore --force --copy only`; to keep this one, delete the ConfigMap berth-copy";
 const IS_CUT_OFF: &str = "the operator could not reach the servers while they had a leader; open TCP 7400 from its node to theirs";
 const IS_TOO_LARGE: &str = "the claims and settings no longer fit into Kubernetes' copy, so the operator cannot rebuild the cluster by \
     itself. Delete unused claims, or set the Helm value backup.s3.url";
@@ -60,6 +64,9 @@ pub struct Manifest(ConfigMap);
 
 impl Manifest {
     pub async fn read(apis: &Apis) -> Result<Self, Failure> {
+        if !apis.keeps_copy {
+            return Ok(Self(ConfigMap::default()));
+        }
         apis.map(COPY).await.map(Self)
     }
 
@@ -147,7 +154,7 @@ pub async fn keep(
         match keeper.reconcile().await {
             Ok(problem) => {
                 worked_at = Instant::now();
-                runner.set_finding(Reason::LedgerCopyStale, COPY, (problem == IS_BEHIND).then(|| problem.clone()));
+                runner.set_finding(Reason::LedgerCopyStale, COPY, (problem == IS_FOREIGN).then(|| problem.clone()));
                 runner.set_finding(Reason::LedgerCopyTooLarge, COPY, (problem == IS_TOO_LARGE).then_some(problem));
                 Ok(())
             }
@@ -196,6 +203,8 @@ impl CopyUpdater<'_> {
         let request = CopyLedgerRequest {
             stored: manifest.copy(CURRENT),
             checked_revision: self.checked_revision,
+            cluster: self.apis.cluster.clone(),
+            only_compare: false,
         };
         let mut stream = self.berth.copy_ledger(request).await?;
         let first = timeout(ANSWER_WITHIN, stream.message())
@@ -209,7 +218,7 @@ impl CopyUpdater<'_> {
             parts.push(Part::from_iter(
                 nodes
                     .into_iter()
-                    .chain([("part".to_owned(), ByteString(next.part.to_vec()))]),
+                    .chain([(PART.to_owned(), ByteString(next.part.to_vec()))]),
             ));
         }
         let before = manifest.0.clone();
@@ -217,11 +226,13 @@ impl CopyUpdater<'_> {
         let is_too_large = parts
             .iter()
             .any(|part| part.values().map(|bytes| bytes.0.len()).sum::<usize>() > SECRET_BYTES_MAX);
-        if first.is_behind || is_too_large {
+        if first.is_wanted {
+            stored = offer::send(self.apis, self.berth, &manifest, first.is_behind).await;
+        } else if first.is_behind || is_too_large {
             let problem = if is_too_large {
                 IS_TOO_LARGE
             } else {
-                IS_BEHIND
+                IS_FOREIGN
             };
             manifest.set_problem(problem);
         } else if let Some(copy) = first.copy {
@@ -236,14 +247,18 @@ impl CopyUpdater<'_> {
             .unstored_since
             .is_some_and(|since| since.elapsed() > STALE_AFTER)
         {
-            manifest.set_problem("the operator cannot write the copy's Secrets; see its log");
+            manifest.set_problem("the operator cannot update the copy; see its log");
         }
         if manifest.0 != before {
             manifest.0 = save(&self.apis.maps, COPY, manifest.0).await?;
         }
         stored?;
         self.version = manifest.0.resource_version();
-        self.checked_revision = if first.is_behind { 0 } else { first.revision };
+        self.checked_revision = if first.is_behind || first.is_wanted {
+            0
+        } else {
+            first.revision
+        };
         Ok(manifest.problem().to_owned())
     }
 
@@ -289,6 +304,17 @@ fn secret_name(copy: &LedgerCopy, part: usize) -> String {
 fn encode_nodes(nodes: &[CopiedNode]) -> ByteString {
     let by_name = BTreeMap::from_iter(nodes.iter().map(|node| (&node.name, &node.addresses)));
     ByteString(json!(by_name).to_string().into_bytes())
+}
+
+/// Reads one part of a stored copy. Returns `None` if its Secret is missing.
+pub async fn part(
+    apis: &Apis,
+    copy: &LedgerCopy,
+    number: usize,
+) -> Result<Option<Vec<u8>>, Failure> {
+    let name = secret_name(copy, number);
+    let secret = with_timeout(apis.namespaced::<Secret>().get_opt(&name)).await?;
+    Ok(secret.and_then(|own| Some(own.data?.remove(PART)?.0)))
 }
 
 /// Reads the last known addresses of the ledger's nodes from the stored copy, keyed by node name.

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::apis::{Apis, delete, save};
 use super::observe::{OPERATOR, Objects};
-use super::{hosts, pods, record, volumes};
+use super::{hosts, offer, pods, record, volumes};
 use crate::failure::{CONFLICT, Failure, with_timeout};
 use crate::runner::TaskError;
 use crate::subnets;
@@ -125,6 +125,8 @@ pub async fn take(
             apis.report(set, "Rebuilding", &note).await;
         }
         Step::ConfirmNodes => {
+            // The confirmation ends the recovery, so the generated IPClaims must get there first.
+            offer::send_if_wanted(apis, berth).await?;
             let request = ConfirmNodeRequest {
                 change: change("every Node of Kubernetes has reported"),
                 node: String::new(),

@@ -38,6 +38,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
         let waiting = recovery.waiting.iter().filter_map(|id| ledger.node(*id));
         found.extend(waiting.map(|node| not_reported(node)));
         found.extend(rolled_back(ledger, recovery));
+        found.extend(awaits_operator(ledger, recovery, backend));
     }
     found.extend(rebuilt(ledger));
     found
@@ -63,18 +64,31 @@ fn rebuilt(ledger: &Ledger) -> Option<Finding> {
 fn not_reported(node: &Node) -> Finding {
     let name = &node.name;
     let message = format!(
-        "node {name} has not reported its pods since the servers lost data, so their addresses can go to other pods; start its agent. If \
-         it has none, re-create its newer pods and run `berthctl recover confirm --node {name}`; if it is gone, run `berthctl node \
+        "node {name} has not reported its pods since the servers lost data, so new pods wait, or can get addresses that Kubernetes does \
+         not show as in use; start its agent. If it has none, re-create its newer pods and run `berthctl recover confirm --node {name}`; if it is gone, run `berthctl node \
          remove {name} --confirmed-dead`"
     );
     Finding::new(Reason::NodeNotReported, Subject::node(name), message)
 }
 
+fn awaits_operator(ledger: &Ledger, recovery: &Recovery, backend: &Backend) -> Option<Finding> {
+    let facts = backend.reads.facts();
+    let cluster = facts.awaited_operator(recovery, ledger.version())?;
+    let message = format!(
+        "the servers have lost data, and new pods wait until the operator of cluster {cluster} has sent Kubernetes' copy of the claims \
+         and settings; start it, or read its log. To go on without it, run `berthctl recover confirm --unknown-nodes`; pods can then \
+         get the addresses of lost claims"
+    );
+    recovery
+        .is_open()
+        .then(|| Finding::new(Reason::CopyAwaited, Subject::cluster(ledger), message))
+}
+
 fn rolled_back(ledger: &Ledger, recovery: &Recovery) -> Option<Finding> {
     let is_recent = now_wall_ms().saturating_sub(recovery.began_wall_ms) < ROLLBACK_SHOWN_MS;
     let message = format!(
-        "on {} the servers had lost data ({}), and asked the nodes for their pods; find out why, and repeat other changes that are \
-         missing. See `berthctl recover status`",
+        "on {} the servers had lost data ({}), and asked the nodes for their pods and the operator for its copy; find out why, \
+         and repeat any change that is still missing. See `berthctl recover status`",
         date(recovery.began_wall_ms),
         recovery.reason
     );

@@ -12,6 +12,7 @@ pub mod annotations;
 pub mod audit;
 
 mod pod;
+mod recovery;
 mod store;
 
 pub use pod::{PodFact, PodNode, PodTemplate};

@@ -2,7 +2,10 @@
 //! position that the agent has seen. The guard compares this position with the ledger, and starts a
 //! recovery if the ledger has been rolled back.
 
+mod copy;
 mod verdict;
+
+pub use copy::CopyVerdict;
 
 use crate::admission::AdmissionGate;
 use berth_domain::Ledger;
@@ -77,6 +80,8 @@ pub struct LedgerGuard {
     /// The time at which this process first sent a successful reply to an agent.
     serves_since: OnceLock<Instant>,
     votes: Mutex<Evidence>,
+    /// Held while an operator's copy is merged, so that one loss begins only one recovery.
+    merging: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -116,6 +121,7 @@ impl LedgerGuard {
             process,
             serves_since: OnceLock::new(),
             votes: Mutex::default(),
+            merging: tokio::sync::Mutex::default(),
         }
     }
 
@@ -168,12 +174,6 @@ impl LedgerGuard {
             Ok(None) => (history.floor()..=whole_through).contains(&revision),
             Err(_) => false,
         }
-    }
-
-    /// Returns true if `ledger` contains all the changes that are in a saved copy of the ledger.
-    /// `copy` is the position at which that copy was taken.
-    pub async fn includes(&self, ledger: &Ledger, copy: &LedgerPosition) -> bool {
-        verdict::includes(ledger, copy, self.has_forked(copy).await)
     }
 
     /// Decides whether to serve an agent whose position has failed the quick check in
@@ -247,12 +247,16 @@ impl LedgerGuard {
     /// Returns true if a recovery of this same cluster (an "in-place" recovery) can end.
     ///
     /// Such a recovery also waits for any nodes that the ledger has lost. It can end once it waits
-    /// for nothing else, and the agents' reports show that no node is missing from the ledger.
+    /// for nothing else, the agents' reports show that no node is missing from the ledger, and
+    /// every operator has offered its copy.
     pub(crate) fn has_all_reports(&self, ledger: &Ledger) -> bool {
+        let facts = self.admission.reads.facts();
+        let is_last = ledger.recovery().is_some_and(|row| {
+            row.kind.is_in_place()
+                && row.waiting.iter().eq([&UNKNOWN_NODES])
+                && facts.awaited_operator(row, ledger.version()).is_none()
+        });
         let votes = self.evidence();
-        let is_last = ledger
-            .recovery()
-            .is_some_and(|row| row.kind.is_in_place() && row.waiting.iter().eq([&UNKNOWN_NODES]));
         is_last
             && (1..=ledger.position().nodes).contains(&votes.nodes)
             && votes

@@ -80,6 +80,7 @@ impl Site {
         let request = v1::CopyLedgerRequest {
             stored: Some(self.copy.clone()),
             checked_revision: self.order().copy_revision,
+            ..Default::default()
         };
         let mut stream = client(&[server])
             .copy_ledger(request)

@@ -14,7 +14,8 @@ const OF_NODES: &str = "AllocateAll Release Check Collect Status Open Renew Repo
     Answer Export";
 const OF_OPERATORS: &str = "CreateVSwitch SetVSwitch DeleteVSwitch RegisterNode RemoveNode SetNodePool DeleteNodePool CreateClaim \
     DeleteClaim ExtendClaim MoveClaim SetEgressClaim SetClaimTemplate DeleteClaimTemplate SetPodNetworking DeletePodNetworking \
-    SetNamespaces SetQuota DeleteQuota SetBgpPeer DeleteBgpPeer PromoteMember RemoveMember ConfirmNode TakeOver CopyLedger";
+    SetNamespaces SetQuota DeleteQuota SetBgpPeer DeleteBgpPeer PromoteMember RemoveMember ConfirmNode TakeOver CopyLedger \
+    MergeCopy";
 const OTHER_READS: &str = "CloudStatus CompareCloud ExplainPod WhoHas WatchHistory ClusterStatus LedgerDigest Capacity ValidatePlan \
     MatchPod HashAt VerifyHistory PlanRepair Trace";
 /// All requests are about worker-1. The other node comes first, while the allocation is there.

@@ -14,7 +14,7 @@ use berthctl_common::session::Session;
 ///
 /// Stop the restored servers first, and send this command to the old servers. The nodes then report
 /// all their pods, including those that started under the restored cluster. From then on, the nodes
-/// refuse the restored cluster. New pods wait for at most 45 s.
+/// refuse the restored cluster. New pods wait for those reports.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  berthctl recover reinstate 5f0c1e9a --reason 'the wrong backup was restored'"

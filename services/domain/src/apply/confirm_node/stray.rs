@@ -5,7 +5,7 @@ use super::ReportProcessor;
 use crate::command::Live;
 use crate::id::AttachmentKey;
 use crate::row::{AddressState, Change, Phase, Stray, StrayCause, StrayDetails};
-use crate::version::V7;
+use crate::version::{V7, V13};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -83,6 +83,15 @@ impl ReportProcessor<'_, '_> {
     }
 
     pub(super) fn record_stray(&mut self, live: &Live, cause: StrayCause) {
+        // A merge of the operator's copy may already have made this sandbox a stray.
+        let ledger = self.context.ledger;
+        let mut known = ledger.recoveries.of_key(&live.key);
+        if ledger.version() >= V13
+            && known.any(|row| row.node == self.command.node && row.addresses == live.addresses)
+        {
+            self.strays += 1;
+            return;
+        }
         let key: Arc<AttachmentKey> = Arc::new(live.key.clone());
         let row = Stray {
             key: key.clone(),

@@ -247,6 +247,7 @@ fn the_chain_of_a_recovery_is_golden() {
         restored_wall_ms: None,
         copied: None,
         earlier_loss: None,
+        offered_by: Vec::new(),
     };
     let stray = Stray {
         key: Arc::new(key("a")),

@@ -22,9 +22,18 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
         (
             Gone,
             Held,
-            &["create-claim", "set-claim-template", "confirm-node"],
+            &[
+                "create-claim",
+                "set-claim-template",
+                "confirm-node",
+                "merge-copy",
+            ],
         ),
-        (Gone, Bound, &["bind", "create-claim", "set-claim-template"]),
+        (
+            Gone,
+            Bound,
+            &["bind", "create-claim", "set-claim-template", "merge-copy"],
+        ),
         (Held, Bound, &["bind", "confirm-node"]),
         (
             Bound,
@@ -59,6 +68,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "open-session",
                 "remove-node",
                 "repair",
+                "merge-copy",
             ],
         ),
         // A claim without a pod can get a new expiry time, name, address or policy. Its row changes
@@ -85,6 +95,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "remove-node",
                 "confirm-node",
                 "set-cluster-version",
+                "merge-copy",
             ],
         ),
         (
@@ -99,9 +110,14 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "delete-claim-template",
                 "confirm-node",
                 "repair",
+                "merge-copy",
             ],
         ),
-        (Bound, Gone, &["release", "delete-claim", "note-claim"]),
+        (
+            Bound,
+            Gone,
+            &["release", "delete-claim", "note-claim", "merge-copy"],
+        ),
     ]
 };
 

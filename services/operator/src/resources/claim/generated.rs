@@ -40,6 +40,7 @@ use crate::resources::deletion::{Cause, find_cause};
 use crate::resources::spec::{Problem, Row, Spec, Versions};
 use crate::resources::tenants::hide_holder;
 use crate::resources::{Context, DEBOUNCE, Kind};
+use crate::servers::was_ledger_complete;
 
 /// The lowest cluster version at which IPClaim objects are generated. A cluster with a lower
 /// version can still be rolled back to an older release. That release's operator would mistake
@@ -260,6 +261,7 @@ impl Generator<'_> {
     /// in alphabetical order, so that the message stays the same from round to round.
     async fn reconcile_due(&mut self, store: &Store<CompactObject>) -> Result<(), String> {
         let mut messages = Vec::new();
+        self.postpone_lost_claims(store).await;
         for key in std::mem::take(&mut self.due) {
             let Err(trouble) = self.reconcile(&key, store).await else {
                 continue;
@@ -272,6 +274,33 @@ impl Generator<'_> {
             });
         }
         messages.into_iter().min().map_or(Ok(()), Err)
+    }
+
+    /// Postpones the queued objects whose claims are missing, unless the ledger is known to be
+    /// complete. A ledger that has gone back in time lacks claims that nobody has deleted.
+    async fn postpone_lost_claims(&mut self, store: &Store<CompactObject>) {
+        let missing = Vec::from_iter(self.due.iter().filter_map(|key| {
+            let id = generated_claim::id(key.name())?;
+            let is_missing = !self.claims_by_key.contains_key(key)
+                && store.get(key).is_some_and(|object| {
+                    let object = object.expand();
+                    has_finalizer(&object) && !is_deleted(&object)
+                });
+            is_missing.then(|| (key.clone(), id))
+        }));
+        let newest_id = missing.iter().map(|(_, id)| *id).max();
+        let Some((revision, newest_id)) = self.claims.revision.zip(newest_id) else {
+            return;
+        };
+        let Context { apis, berth, .. } = self.context;
+        // The task that sends the copy makes the same requests, and reports their errors.
+        let is_complete = was_ledger_complete(apis, berth, revision, newest_id).await;
+        if !is_complete.unwrap_or(false) {
+            for (key, _) in missing {
+                self.due.remove(&key);
+                self.failed.insert(key);
+            }
+        }
     }
 
     async fn reconcile(&mut self, key: &Key, store: &Store<CompactObject>) -> Result<(), Trouble> {

@@ -30,10 +30,22 @@ impl TermActors {
         self.propose_with_reason(confirm, None, &reason, reply);
     }
 
+    /// Returns true if the open recovery may end although some nodes have not reported.
+    fn may_recovery_time_out(&self, ledger_ms: u64) -> bool {
+        let view = self.term.view.borrow();
+        let facts = &self.term.facts;
+        view.open_recovery().is_some_and(|recovery| {
+            let waiting = recovery.waiting.iter();
+            let silent = waiting.filter_map(|id| Some(&view.node_by_id(*id)?.name));
+            recovery.is_overdue(ledger_ms)
+                && facts.may_end_recovery(recovery, view.version(), silent)
+        })
+    }
+
     /// Proposes to end a recovery that has waited long enough for nodes that have not reported.
     pub(super) fn time_recovery_out(&self, now_ms: u64) {
         let ledger_ms = self.term.clock.ledger_ms(now_ms);
-        if !self.term.view.borrow().is_recovery_overdue(ledger_ms) {
+        if !self.may_recovery_time_out(ledger_ms) {
             return;
         }
         let timeout = Command::ConfirmNode(ConfirmNode {

@@ -405,10 +405,8 @@ impl LedgerView {
         self.recovery.as_ref().map(|row| row.refusal(name))
     }
 
-    pub(crate) fn is_recovery_overdue(&self, ledger_ms: u64) -> bool {
-        self.recovery
-            .as_ref()
-            .is_some_and(|row| row.is_overdue(ledger_ms))
+    pub(crate) fn open_recovery(&self) -> Option<&Arc<Recovery>> {
+        self.recovery.as_ref()
     }
 
     /// Returns the ledger revision up to which the view includes all changes.

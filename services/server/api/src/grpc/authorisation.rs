@@ -212,6 +212,11 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Disks/GetDisk", READERS, USUAL),
     row("/berth.v1.Recovery/SaveSnapshot", ADMINS, USUAL),
     row("/berth.v1.Recovery/CopyLedger", OPERATORS, USUAL),
+    row(
+        "/berth.v1.Recovery/MergeCopy",
+        OPERATORS,
+        Some(Duration::from_secs(120)),
+    ),
     row("/berth.v1.Recovery/GetRecovery", READERS, USUAL),
     row("/berth.v1.Recovery/NodeReport", NODES, USUAL),
     row("/berth.v1.Recovery/ConfirmNode", OPERATORS, USUAL),

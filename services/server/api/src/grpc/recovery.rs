@@ -3,6 +3,7 @@
 
 mod confirm;
 mod copy;
+mod merge;
 mod report;
 mod save;
 mod state;
@@ -18,7 +19,7 @@ use berth_proto::v1::*;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use futures::stream::BoxStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 #[derive(Clone)]
 pub struct RecoveryService {
@@ -77,6 +78,14 @@ impl Recovery for RecoveryService {
         Ok(Response::new(Box::pin(futures::stream::iter(
             messages.into_iter().map(Ok),
         ))))
+    }
+
+    async fn merge_copy(
+        &self,
+        request: Request<Streaming<MergeCopyRequest>>,
+    ) -> Result<Response<MergeCopyResponse>, Status> {
+        merge::merge(&self.backend, request.into_inner()).await?;
+        Ok(Response::new(MergeCopyResponse {}))
     }
 
     async fn get_recovery(

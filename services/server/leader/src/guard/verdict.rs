@@ -95,6 +95,16 @@ pub(super) fn includes(ledger: &Ledger, copy: &LedgerPosition, has_forked: bool)
     is_reached && is_same_installation(ledger, copy)
 }
 
+/// Returns true if the saved copy at position `copy` has changes of this ledger that the ledger has
+/// lost. That is not the case for the copy of another installation, or of a cluster that has
+/// replaced this one.
+pub(super) fn must_merge(ledger: &Ledger, copy: &LedgerPosition, has_forked: bool) -> bool {
+    let own = ledger.position();
+    let is_replaced =
+        copy.cluster_id != own.cluster.as_str() && copy.restored_wall_ms > own.incarnation_ms();
+    is_same_installation(ledger, copy) && !is_replaced && !includes(ledger, copy, has_forked)
+}
+
 /// Returns how many revision numbers a recovery should skip, so that the ledger ends up well past
 /// `seen`.
 ///

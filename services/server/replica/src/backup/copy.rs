@@ -102,15 +102,20 @@ pub fn read(folder: &Path) -> Result<LoadedCopy, String> {
 fn load(folder: &Path) -> Result<LoadedCopy, Box<dyn Error>> {
     let file = |name: &str| fs::read(folder.join(name)).map_err(|error| format!("{name}: {error}"));
     let copy = LedgerCopy::decode(&file(CURRENT)?[..])?;
+    let parts = (0..copy.digests.len()).map(|number| file(&format!("{}-{number}", copy.slot)));
+    decode(&copy, &parts.collect::<Result<Vec<_>, _>>()?)
+}
+
+/// Verifies and decodes the parts of the copy that `copy` describes.
+pub fn decode(copy: &LedgerCopy, parts: &[Vec<u8>]) -> Result<LoadedCopy, Box<dyn Error>> {
     let mut whole = Chunk::from_bytes(&copy.header)?;
     for (number, expected) in copy.digests.iter().enumerate() {
-        let name = format!("{}-{number}", copy.slot);
-        let part = file(&name)?;
-        if digest(&part) != *expected {
-            return Err(format!("{name} does not match its checksum").into());
+        let part = parts.get(number).map_or(&[][..], Vec::as_slice);
+        if digest(part) != *expected {
+            return Err(format!("{}-{number} does not match its checksum", copy.slot).into());
         }
         let plain =
-            lz4_flex::block::decompress_size_prepended(&part).map_err(|error| error.to_string())?;
+            lz4_flex::block::decompress_size_prepended(part).map_err(|error| error.to_string())?;
         let chunk = Chunk::from_bytes(&plain)?;
         whole.records.extend(chunk.records);
         whole.clusters_with_facts.extend(chunk.clusters_with_facts);

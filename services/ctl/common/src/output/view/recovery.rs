@@ -90,7 +90,8 @@ fn in_full(recovery: &v1::RecoveryState) -> String {
     let is_in_place = recovery.cluster_id == recovery.former_cluster_id;
     let state = match recovery.closed_revision {
         0 if is_in_place => {
-            "open: new pods wait until all nodes have reported, for at most 45 s".to_owned()
+            "open: new pods wait until the nodes have reported and the operator has sent its copy"
+                .to_owned()
         }
         0 => format!(
             "open: no new addresses are assigned until the missing node reports or confirmations arrive ({} left)",
@@ -138,6 +139,12 @@ fn in_full(recovery: &v1::RecoveryState) -> String {
     if recovery.unknown_nodes && !is_in_place {
         text.push_str(
             "\n\nNodes that are missing from the restored data may still run pods. Once all of them have reported or are gone, run:\n  \
+             berthctl recover confirm --unknown-nodes",
+        );
+    }
+    if recovery.unknown_nodes && is_in_place {
+        text.push_str(
+            "\n\nIf the operator cannot return, go on without its copy. Pods can then get the addresses of lost claims:\n  \
              berthctl recover confirm --unknown-nodes",
         );
     }

@@ -1,6 +1,7 @@
 //! Builds the copy of the ledger's claims and settings that the operator stores in Kubernetes. No
 //! copy is sent if the stored one is up to date or newer than the ledger.
 
+use crate::grpc::decode::{cluster_or_default, name};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Revision};
 use berth_proto::v1::{CopiedNode, CopyLedgerRequest, CopyLedgerResponse};
@@ -19,8 +20,20 @@ pub(super) async fn copy(
         revision: ledger.revision().0,
         ..CopyLedgerResponse::default()
     };
-    if let Some(position) = &stored.position {
-        first.is_behind = !backend.guard.includes(&ledger, position).await;
+    let position = stored.position.as_ref();
+    let has_forked = match position {
+        Some(position) => backend.guard.has_forked(position).await,
+        None => false,
+    };
+    let cluster = cluster_or_default(&request.cluster);
+    let cluster = name("cluster", cluster, ClusterName::new)?;
+    let verdict = backend
+        .guard
+        .compare_copy(&ledger, &cluster, position, has_forked);
+    first.is_behind = verdict.is_behind;
+    first.is_wanted = verdict.is_wanted && !request.cluster.is_empty();
+    if first.is_behind || first.is_wanted || request.only_compare {
+        return Ok(vec![first]);
     }
     let encoded = tokio::task::spawn_blocking(move || {
         let shared_with = shared_with(&ledger, &with_facts).unwrap_or_default();
@@ -28,9 +41,9 @@ pub(super) async fn copy(
             && stored.shared_with == shared_with;
         let is_unchanged =
             may_stay && !ledger.may_copy_differ_since(Revision(request.checked_revision));
-        // Send no copy if the stored one is newer or unchanged. Also send none at revision 0,
-        // because a ledger only gets its creation time with its first revision.
-        if first.is_behind || is_unchanged || first.revision == 0 {
+        // Send no copy if the stored one is unchanged. Also send none at revision 0, because a
+        // ledger only gets its creation time with its first revision.
+        if is_unchanged || first.revision == 0 {
             return vec![first];
         }
         let (mut copy, parts) = encode(&ledger, &with_facts);

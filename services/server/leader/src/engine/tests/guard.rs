@@ -1,14 +1,20 @@
-//! A node that says that the ledger has gone back, although it has not.
+//! Nodes and operators that say that the ledger has gone back.
 
 use super::cluster::{Cluster, run};
 use super::samples::*;
 use super::sessions::open;
 use crate::backend::Backend;
-use crate::guard::PositionStatus;
+use crate::guard::{PositionStatus, encode};
 use crate::sessions::Report;
+use berth_domain::Ledger;
+use berth_domain::command::Header;
 use berth_domain::id::NodeName;
-use berth_proto::v1::LedgerPosition;
+use berth_domain::merge::{Fork, Offer};
+use berth_proto::v1::facts_report::Report as Fact;
+use berth_proto::v1::{self, LedgerPosition};
 use berthd_allocator::sessions::Times;
+use berthd_facts::{OPERATOR_EPOCH_MIN, Session};
+use berthd_replica::failure::Failure;
 use std::time::Duration;
 
 fn name(node: &str) -> NodeName {
@@ -154,5 +160,116 @@ fn a_session_ends_a_denial() {
             let ledger = backend.reads.read(Clone::clone).await.expect("it leads");
             assert_eq!(backend.guard.denials(&ledger).len(), denials);
         }
+    });
+}
+
+async fn ledger_of(backend: &Backend) -> Ledger {
+    backend.reads.read(Clone::clone).await.expect("it leads")
+}
+
+/// Connects an operator that lists these nodes.
+fn connect_operator(backend: &Backend, nodes: &[&str]) -> Session {
+    let begin = v1::FactsBegin {
+        cluster: key("any").cluster.to_string(),
+        epoch: OPERATOR_EPOCH_MIN,
+        ..Default::default()
+    };
+    let mut session = backend.reads.facts().begin(&begin).expect("it leads");
+    let nodes = nodes.iter().map(|node| {
+        Fact::Node(v1::NodeFact {
+            name: (*node).into(),
+            ..Default::default()
+        })
+    });
+    for (version, fact) in (1..).zip(nodes.chain([Fact::Synced(v1::FactsSynced {})])) {
+        let report = Some(fact);
+        let report = v1::FactsReport { version, report };
+        session.report(report).expect("taken");
+    }
+    session
+}
+
+/// Offers the copy as an operator does. The leader restarts its actors when a recovery begins, and
+/// a client repeats a call that meets that moment.
+async fn offer(cluster: &Cluster, copy: Option<&Ledger>) {
+    let offer = Offer {
+        cluster: key("any").cluster,
+        copy: copy.map(|ledger| Ledger::from_copy(ledger.copy()).expect("a copy")),
+        is_dismissed: false,
+        shown: Vec::new(),
+    };
+    loop {
+        let (_, backend) = cluster.leader().await;
+        let fork = Fork::new(&offer, &ledger_of(&backend).await);
+        match backend.guard.merge(offer.clone(), false, fork).await {
+            Err(Failure::NotLeader { .. }) => tokio::task::yield_now().await,
+            merged => return merged.expect("merged"),
+        }
+    }
+}
+
+/// Promise: a newer copy alone begins a recovery, and is merged before the operator may overwrite
+/// it. Control: a copy that the ledger includes begins none.
+#[test]
+fn a_newer_copy_proves_a_rollback() {
+    run(async {
+        let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(600_000)).await;
+        let (_, backend) = cluster.leader().await;
+        furnish(&backend, "10.0.0.0/24", 0, &["n1"]).await;
+        let mut lost = ledger_of(&backend).await;
+        offer(&cluster, Some(&lost)).await;
+        assert!(!ledger_of(&backend).await.is_recovering());
+
+        let header = Header {
+            ledger_time_ms: lost.ledger_time_ms(),
+            wall_time_ms: lost.wall_time_ms(),
+        };
+        let nodes = (0..20).map(|number| register_node(&format!("lost-{number}"), 0));
+        lost.apply(&header, nodes.collect());
+        lost.apply(&header, vec![create_vswitch("b", "10.0.1.0/24", 0)]);
+        let position = encode(&lost.position());
+        let compare = |ledger: &Ledger| {
+            let cluster = key("any").cluster;
+            let guard = &backend.guard;
+            let verdict = guard.compare_copy(ledger, &cluster, Some(&position), false);
+            [verdict.is_behind, verdict.is_wanted]
+        };
+        assert_eq!(compare(&ledger_of(&backend).await), [true; 2]);
+        offer(&cluster, Some(&lost)).await;
+        let (_, backend) = cluster.leader().await;
+        let merged = ledger_of(&backend).await;
+        assert!(merged.is_recovering());
+        assert_eq!(
+            (merged.vswitches().count(), merged.nodes().count()),
+            (2, 21)
+        );
+        assert_eq!(compare(&merged), [false; 2]);
+    });
+}
+
+/// Promise: silence does not end a recovery. It needs the operator's offer, and for each silent
+/// node a report from Kubernetes.
+#[test]
+fn a_recovery_waits_for_the_operator() {
+    run(async {
+        let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(600_000)).await;
+        let (_, backend) = cluster.leader().await;
+        furnish(&backend, "10.0.0.0/24", 0, &["n1", "n2"]).await;
+        assert!(lie(&backend, "n1").await);
+        let (_, backend) = cluster.leader().await;
+        let may_end = async |silent: &[&str]| {
+            let ledger = ledger_of(&backend).await;
+            let recovery = ledger.recovery().expect("a recovery");
+            let silent = Vec::from_iter(silent.iter().map(|node| name(node)));
+            let facts = backend.reads.facts();
+            facts.may_end_recovery(recovery, ledger.version(), silent.iter())
+        };
+        assert!(may_end(&[]).await, "the control: nobody is missing");
+        assert!(!may_end(&["n2"]).await);
+        let _operator = connect_operator(&backend, &["n2"]);
+        assert!(!may_end(&[]).await);
+        offer(&cluster, None).await;
+        assert!(may_end(&["n2"]).await);
+        assert!(!may_end(&["n1", "n2"]).await, "Kubernetes lacks n1");
     });
 }

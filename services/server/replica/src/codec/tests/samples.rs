@@ -257,6 +257,7 @@ pub fn command() -> impl Strategy<Value = Command> {
             })
         }),
         repair().prop_map(Command::Repair),
+        recovery::merge_copy().prop_map(Command::MergeCopy),
         jobs::job_command(),
         pools::pool_command(),
         pod_networkings::command(),

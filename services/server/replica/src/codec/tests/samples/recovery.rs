@@ -20,6 +20,22 @@ pub(super) fn repair() -> impl Strategy<Value = Repair> {
     ]
 }
 
+pub(super) fn merge_copy() -> impl Strategy<Value = MergeCopy> {
+    (allocation(), any::<u64>()).prop_map(|(row, number)| {
+        let cluster = row.key.cluster.clone();
+        let shared = Revision(number / 4);
+        let row = berth_domain::row::Record::Allocation(Arc::new(row));
+        match number % 4 {
+            0 => MergeCopy::Put { row, shared },
+            1 => MergeCopy::Remove { row, shared },
+            rest => MergeCopy::Finish {
+                cluster,
+                copied: (rest == 2).then_some(shared),
+            },
+        }
+    })
+}
+
 pub(super) fn recovery_kind() -> impl Strategy<Value = RecoveryKind> {
     prop::sample::select(RecoveryKind::ALL.to_vec())
 }
@@ -84,6 +100,9 @@ pub(super) fn recovery() -> impl Strategy<Value = Recovery> {
             closed,
             restored_wall_ms: (numbers[4] % 3).checked_sub(1),
             earlier_loss: (numbers[2] % 2 == 1).then_some(Revision(numbers[2])),
+            offered_by: Vec::from_iter(
+                (numbers[1] % 2 == 1).then(|| ClusterName::new("main").expect("a name")),
+            ),
             copied: (numbers[3] % 2 == 1).then_some(Revision(numbers[3])),
         },
     )

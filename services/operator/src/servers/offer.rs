@@ -1,0 +1,205 @@
+//! Sends what Kubernetes knows about the ledger to servers that have lost data: the copy of the
+//! claims and settings, and the generated IPClaims that may be newer than that copy.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use berth_client::Client;
+use berth_conventions::generated_claim;
+use berth_conventions::rebuild::{CURRENT, PREVIOUS};
+use berth_proto::v1::{
+    CopyLedgerRequest, CopyLedgerResponse, GetRecoveryRequest, LedgerCopy, MergeCopyRequest,
+    ShownClaim,
+};
+use kube::ResourceExt;
+use kube::core::DynamicObject;
+use tokio::time::timeout;
+
+use super::apis::Apis;
+use super::copy::{self, ANSWER_WITHIN, ASK_EVERY, Manifest};
+use crate::resources::{Kind, Resources, created_wall_ms};
+use crate::runner::{Runner, TaskError};
+
+/// The most bytes of a part, and the most claims, in one message. The servers accept 896 KiB.
+const PIECE_BYTES: usize = 512 * 1024;
+const CLAIMS_PER_MESSAGE: usize = 1_000;
+/// How long the servers may take to merge. They continue where they stopped at the next attempt.
+const MERGE_WITHIN: Duration = Duration::from_secs(120);
+
+/// Answers each recovery, for an operator that keeps no copy. Otherwise the task that updates the
+/// copy does that.
+pub(super) async fn answer_recoveries(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
+    let task = runner.task("give the generated IPClaims to a recovery");
+    let task = task.at_most_every(ASK_EVERY).every(ASK_EVERY);
+    task.run(async || send_if_wanted(apis, berth).await).await
+}
+
+pub(super) async fn send_if_wanted(apis: &Apis, berth: &Client) -> Result<(), TaskError> {
+    let manifest = Manifest::read(apis).await?;
+    let compared = compare(apis, berth, &manifest).await?;
+    if compared.is_wanted {
+        send(apis, berth, &manifest, compared.is_behind).await?;
+    }
+    Ok(())
+}
+
+/// Returns true if the ledger lacked nothing when it was at `read_revision`. Only then does a claim
+/// that was missing count as deleted. `newest_id` is the highest ID of such a claim.
+/// An ID is at least the revision that created the claim.
+pub async fn was_ledger_complete(
+    apis: &Apis,
+    berth: &Client,
+    read_revision: u64,
+    newest_id: u64,
+) -> Result<bool, TaskError> {
+    let manifest = Manifest::read(apis).await?;
+    let compared = compare(apis, berth, &manifest).await?;
+    if compared.is_behind || compared.is_wanted {
+        return Ok(false);
+    }
+    if newest_id > compared.revision {
+        // The servers begin a recovery now, unless the object is from an earlier installation.
+        send(apis, berth, &manifest, false).await?;
+    }
+    let now = berth.get_recovery(GetRecoveryRequest::default()).await?;
+    let closed_revision = now.recovery.map(|last| last.closed_revision);
+    Ok(now.revision >= read_revision
+        && closed_revision.is_none_or(|closed| (1..=read_revision).contains(&closed)))
+}
+
+/// Asks the leader how the stored copy compares with the ledger.
+async fn compare(
+    apis: &Apis,
+    berth: &Client,
+    manifest: &Manifest,
+) -> Result<CopyLedgerResponse, TaskError> {
+    let request = CopyLedgerRequest {
+        stored: manifest.copy(CURRENT),
+        cluster: apis.cluster.clone(),
+        only_compare: true,
+        ..CopyLedgerRequest::default()
+    };
+    let mut stream = berth.copy_ledger(request).await?;
+    let first = timeout(ANSWER_WITHIN, stream.message()).await??;
+    Ok(first.ok_or("the leader did not compare the copy")?)
+}
+
+/// Sends the generated IPClaims, and the copy if the ledger `is_behind` it. Returns when the servers
+/// have merged them.
+pub(super) async fn send(
+    apis: &Apis,
+    berth: &Client,
+    manifest: &Manifest,
+    is_behind: bool,
+) -> Result<(), TaskError> {
+    // An administrator who wants an older state removes the current copy. `kubectl berth restore`
+    // keeps it as the previous one.
+    let is_dismissed = apis.keeps_copy && manifest.copy(CURRENT).is_none();
+    let copy = manifest.copy(if is_dismissed { PREVIOUS } else { CURRENT });
+    let position = copy.as_ref().and_then(|copy| copy.position.as_ref());
+    let copied_revision = position.map_or(0, |position| position.revision);
+    let copy = copy.filter(|_| is_behind || is_dismissed);
+    let mut messages = vec![MergeCopyRequest {
+        cluster: apis.cluster.clone(),
+        copy: copy.clone(),
+        is_dismissed,
+        ..MergeCopyRequest::default()
+    }];
+    if let Some(copy) = &copy {
+        messages.extend(read_parts(apis, copy).await?);
+    }
+    if apis.has_objects && !is_dismissed {
+        let objects = Resources::new(&apis.kubernetes, Kind::CLAIM).list().await?;
+        let objects = objects.iter().flatten();
+        let claims = objects.filter_map(|object| shown_claim(&apis.cluster, object));
+        let newer = Vec::from_iter(claims.filter(|claim| claim.id > copied_revision));
+        for claims in newer.chunks(CLAIMS_PER_MESSAGE) {
+            messages.push(MergeCopyRequest {
+                claims: claims.to_vec(),
+                ..MergeCopyRequest::default()
+            });
+        }
+    }
+    berth.within(MERGE_WITHIN).merge_copy(messages).await?;
+    Ok(())
+}
+
+/// Reads the copy's Secrets into messages. The servers check them, and report a missing one.
+async fn read_parts(apis: &Apis, copy: &LedgerCopy) -> Result<Vec<MergeCopyRequest>, TaskError> {
+    let mut messages = Vec::new();
+    for number in 0..copy.digests.len() {
+        let part = copy::part(apis, copy, number).await?.unwrap_or_default();
+        messages.extend(part.chunks(PIECE_BYTES).map(|piece| MergeCopyRequest {
+            part_number: number as u32,
+            part: piece.to_vec().into(),
+            ..MergeCopyRequest::default()
+        }));
+    }
+    Ok(messages)
+}
+
+/// Returns the claim that a generated IPClaim shows. Returns `None` for any other object, for one
+/// that is being deleted, and for the claim of a template or virtual machine, whose full name the
+/// object does not show.
+fn shown_claim(cluster: &str, object: &DynamicObject) -> Option<ShownClaim> {
+    let id = generated_claim::id(&object.name_any())?;
+    let spec = &object.data["spec"];
+    let identity = match (spec["key"].as_str(), spec["interface"].as_str()) {
+        (Some(key), _) => format!("key={key}"),
+        (None, None | Some("eth0")) => spec["pod"].as_str()?.to_owned(),
+        (None, Some(interface)) => format!("{}@{interface}", spec["pod"].as_str()?),
+    };
+    // A namespace's users can edit the spec, but only the operator writes the name and the status.
+    let is_intact = object.name_any() == generated_claim::name(&identity, id)
+        && object.labels().contains_key(generated_claim::LABEL)
+        && object.metadata.deletion_timestamp.is_none();
+    let addresses = object.data["status"]["addresses"].as_array()?.iter();
+    let claim = ShownClaim {
+        name: format!("{cluster}/{}/{identity}", object.namespace()?),
+        id,
+        addresses: Vec::from_iter(addresses.filter_map(|at| at.as_str().map(str::to_owned))),
+        created_wall_ms: created_wall_ms(object),
+    };
+    is_intact.then_some(claim)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Promise: a generated IPClaim names its claim. One whose spec was edited, or that has no
+    /// status from the operator, names none.
+    #[test]
+    fn only_intact_objects_are_offered() {
+        let shown = |name: &str, spec, addresses| {
+            let object = json!({
+                "metadata": {"name": name, "namespace": "shop", "labels": {generated_claim::LABEL: "true"}},
+                "spec": spec,
+                "status": {"addresses": addresses},
+            });
+            let object = serde_json::from_value(object).expect("an object");
+            shown_claim("main", &object).map(|claim| claim.name)
+        };
+        let at = json!(["10.0.0.5"]);
+        let pod = json!({"pod": "db-0", "interface": "eth0"});
+        let second = json!({"pod": "db-0", "interface": "net1"});
+        for (name, spec, claim) in [
+            ("generated.db-0.7", &pod, "main/shop/db-0"),
+            ("generated.db-0-net1.7", &second, "main/shop/db-0@net1"),
+            (
+                "generated.key-vip.7",
+                &json!({"key": "vip"}),
+                "main/shop/key=vip",
+            ),
+        ] {
+            assert_eq!(
+                shown(name, spec.clone(), at.clone()).as_deref(),
+                Some(claim)
+            );
+        }
+        assert_eq!(shown("generated.db-1.7", pod.clone(), at), None);
+        assert_eq!(shown("generated.db-0.7", pod, json!(null)), None);
+    }
+}
