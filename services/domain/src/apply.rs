@@ -92,7 +92,7 @@ pub use bind_all::{INTERFACES_MAX, Interface, check_interfaces};
 pub use confirm_node::LIVE_MAX;
 pub(crate) use confirm_node::resolve_stray;
 pub(crate) use create_claim::new_claim;
-pub use create_claim::{find_adoptable_allocation, is_adoptable};
+pub use create_claim::{find_adoptable_allocation, find_provisional_claim, is_adoptable};
 pub use earmark::FORMER_ADDRESSES_MAX;
 pub use egress::{ANNOUNCERS_MAX, check_egress_spec};
 pub(crate) use given::check_in_range;
@@ -165,6 +165,9 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::RemoveNode(command) => remove_node::decide(context, command),
         Command::CreateClaim(command) => create_claim::decide(context, command),
         Command::CreateClaimForAdd(command) => create_claim::create_for_add(context, command),
+        Command::CreateProvisionalClaim(command) => {
+            create_claim::create_provisional(context, command)
+        }
         Command::DeleteClaim(command) => delete_claim::decide(context, command),
         Command::Stock(command) => stock::decide(context, command),
         Command::Reclaim(command) => reclaim::decide(context, command),

@@ -196,6 +196,9 @@ stored! {
         /// Creates a claim for a waiting ADD that requests a specific address. The ADD cannot
         /// create the claim itself, because the cloud must first add the address to an ENI.
         CreateClaimForAdd(command: CreateClaim) = 780 hashed 178,
+        /// Creates a [provisional](crate::row::Claim::is_provisional) claim for an address that a
+        /// pod or a pod template names.
+        CreateProvisionalClaim(command: CreateClaim) = 1300 hashed 130,
         /// Records a pod's owners (such as its Deployment), if the operator reported them only
         /// after the pod got its addresses.
         NoteOwners(command: NoteOwners) = 660 hashed 66,
@@ -686,7 +689,9 @@ impl Command {
             Self::DeleteVSwitch(_) => "delete-vswitch",
             Self::RegisterNode(_) => "register-node",
             Self::RemoveNode(_) => "remove-node",
-            Self::CreateClaim(_) | Self::CreateClaimForAdd(_) => "create-claim",
+            Self::CreateClaim(_) | Self::CreateClaimForAdd(_) | Self::CreateProvisionalClaim(_) => {
+                "create-claim"
+            }
             Self::DeleteClaim(_) => "delete-claim",
             Self::Stock(_) => "stock",
             Self::Reclaim(_) => "reclaim",

@@ -31,6 +31,7 @@ mod outside;
 mod pod_networking;
 mod pool;
 mod provenance;
+mod provisional;
 mod quota;
 mod recovery;
 mod session;

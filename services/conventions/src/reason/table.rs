@@ -222,6 +222,9 @@ reasons! {
         ObjectDeleted(Pod: Warning) alert "",
             "the pod was installed while its object was being deleted, and the object is gone",
             "apply the object again, for instance with `helm upgrade`";
+        AddressNotHeld(Workload: Warning) alert "",
+            "a pod template names an address that Berth cannot hold for it",
+            "remove the cause that the message names, or name another address";
         ClaimOrphaned(Claim: Warning) alert "",
             "the claim keeps its address, but its workload or namespace is gone",
             "unless that will be restored, run `berthctl claim prune`";

@@ -2,9 +2,12 @@
 //! its running pod already has.
 
 mod in_use;
+mod provisional;
 
 pub(super) use in_use::adopt;
 pub use in_use::{find_adoptable_allocation, is_adoptable};
+pub(super) use provisional::create_provisional;
+pub use provisional::find_provisional_claim;
 
 use super::{
     Context, Decided, Decision, ending, given, invalid, is_shared_eni_primary, recovering,
@@ -25,6 +28,9 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
     if let Some(decided) = set_claim_template::refill(context, command) {
         return decided;
     }
+    if let Some(decision) = provisional::take_over(context, command, explicit_claim)? {
+        return Ok(decision);
+    }
     check_name(context, &command.name)?;
     check_policy(&command.name, command.policy)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
@@ -34,14 +40,7 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
     }
     let mut changes = Vec::with_capacity(1 + command.addresses.len());
     hold_complete_set(context, &mut changes, vswitch, id, &command.addresses)?;
-    let claim = new_claim(context, id, &command.name, command.policy);
-    changes.push(claim_creation(Claim {
-        vswitch: vswitch.id,
-        addresses: command.addresses.clone(),
-        security_groups: security_groups::validate_for_claim(vswitch, &command.security_groups)?,
-        is_explicit: vswitch.cloud.is_some() && context.ledger.version() >= V8,
-        ..claim
-    }));
+    changes.push(claim_creation(explicit_claim(context, command, id)?));
     let addresses = command.addresses.clone();
     Ok(Decision {
         changes,
@@ -49,9 +48,24 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
     })
 }
 
+/// Builds the row of a claim that an administrator creates.
+fn explicit_claim(context: &Context, command: &CreateClaim, id: ClaimId) -> Result<Claim, Refusal> {
+    let vswitch = &context.vswitch(command.vswitch)?.row;
+    Ok(Claim {
+        vswitch: vswitch.id,
+        addresses: command.addresses.clone(),
+        security_groups: security_groups::validate_for_claim(vswitch, &command.security_groups)?,
+        is_explicit: vswitch.cloud.is_some() && context.ledger.version() >= V8,
+        ..new_claim(context, id, &command.name, command.policy)
+    })
+}
+
 /// Creates a claim on behalf of a waiting ADD. Its release policy applies at once, so that the
 /// claim is also deleted if the pod never starts.
 pub(super) fn create_for_add(context: &Context, command: &CreateClaim) -> Decided {
+    if let Some(decision) = provisional::take_over(context, command, claim_for_add)? {
+        return Ok(decision);
+    }
     check_name(context, &command.name)?;
     check_policy(&command.name, command.policy)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
@@ -59,9 +73,18 @@ pub(super) fn create_for_add(context: &Context, command: &CreateClaim) -> Decide
     let addresses = command.addresses.clone();
     let mut changes = Vec::new();
     hold_complete_set(context, &mut changes, vswitch, id, &addresses)?;
+    changes.push(claim_creation(claim_for_add(context, command, id)?));
+    Ok(Decision {
+        changes,
+        outcome: Outcome::Claim { id, addresses },
+    })
+}
+
+/// Builds the row of a claim that is created for a waiting ADD.
+fn claim_for_add(context: &Context, command: &CreateClaim, id: ClaimId) -> Result<Claim, Refusal> {
     let mut claim = Claim {
-        vswitch: vswitch.id,
-        addresses: addresses.clone(),
+        vswitch: context.vswitch(command.vswitch)?.row.id,
+        addresses: command.addresses.clone(),
         first_add_wall_ms: context.wall_ms,
         ..new_claim(context, id, &command.name, command.policy)
     };
@@ -69,11 +92,7 @@ pub(super) fn create_for_add(context: &Context, command: &CreateClaim) -> Decide
     let life_cycle = claim.life_cycle_mut();
     life_cycle.had_holder = true;
     life_cycle.bound_at_ms = context.now_ms;
-    changes.push(claim_creation(claim));
-    Ok(Decision {
-        changes,
-        outcome: Outcome::Claim { id, addresses },
-    })
+    Ok(claim)
 }
 
 /// Checks that there is one address for each IP family of the vSwitch, and adds the changes that

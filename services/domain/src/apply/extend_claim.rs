@@ -5,6 +5,7 @@ use crate::command::ExtendClaim;
 use crate::id::ClaimId;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Claim, ClaimState, Policy};
+use crate::version::V13;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &ExtendClaim) -> Decided {
@@ -41,6 +42,8 @@ fn extend_ttl(context: &Context, claim: &mut Claim, for_ms: u64) -> Result<(), R
             "only a claim with a TTL can be extended, and this one has another release policy";
         return Err(invalid("for_ms", reason));
     }
+    // A claim that has had a pod lacks an expiry time only while a pod template names it.
+    let is_stopped = context.ledger.version() >= V13 && claim.had_a_holder();
     match &mut claim.state {
         ClaimState::Bound { .. } => {
             let reason = "cannot extend a claim that a pod is using: its TTL starts only when the pod is gone";
@@ -48,7 +51,9 @@ fn extend_ttl(context: &Context, claim: &mut Claim, for_ms: u64) -> Result<(), R
         }
         ClaimState::Held { release_at_ms, .. } => {
             let until_ms = context.now_ms.saturating_add(for_ms);
-            *release_at_ms = release_at_ms.map(|at_ms| at_ms.max(until_ms));
+            *release_at_ms = release_at_ms
+                .map(|at_ms| at_ms.max(until_ms))
+                .or(is_stopped.then_some(until_ms));
             Ok(())
         }
     }

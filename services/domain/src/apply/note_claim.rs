@@ -4,6 +4,7 @@
 use super::{Context, Decision, create_claim, delete_claim, ending};
 use crate::command::{ClaimNote, NoteClaim};
 use crate::outcome::Outcome;
+use crate::row::{Claim, ClaimState, Policy};
 
 pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
     let mut decision = Decision::nothing(Outcome::Done);
@@ -13,6 +14,12 @@ pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
     };
     let mut after = (**claim).clone();
     match &command.note {
+        ClaimNote::IsNamed(false) if claim.is_provisional() && !context.ledger.is_recovering() => {
+            delete_claim::delete_keeping_holder(context, &mut decision.changes, claim);
+        }
+        ClaimNote::IsNamed(is_named) if claim.had_a_holder() => {
+            set_deadline(context, &mut after, *is_named);
+        }
         ClaimNote::HadHolder(had_holder) if claim.has_unknown_use() => {
             after.life_cycle_mut().had_holder = *had_holder;
         }
@@ -40,4 +47,19 @@ pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
         decision.changes.push(ending::claim_change(claim, after));
     }
     decision
+}
+
+/// Stops the claim's TTL if the claim is named, and otherwise starts a stopped TTL. A deadline that
+/// an administrator has moved beyond the TTL stays.
+fn set_deadline(context: &Context, claim: &mut Claim, is_named: bool) {
+    if let Policy::Ttl { ttl_ms } = claim.policy
+        && let ClaimState::Held { release_at_ms, .. } = &mut claim.state
+    {
+        let due_ms = context.now_ms.saturating_add(ttl_ms);
+        *release_at_ms = if is_named {
+            release_at_ms.filter(|at_ms| *at_ms > due_ms)
+        } else {
+            release_at_ms.or(Some(due_ms))
+        };
+    }
 }

@@ -63,6 +63,10 @@ impl Command {
             Self::Bind(bind) if bind.machine.is_some() => V10,
             Self::BindLent(lent) if lent.bind.machine.is_some() => V10,
             Self::BindAll(all) if all.binds.iter().any(|bind| bind.machine.is_some()) => V10,
+            Self::CreateProvisionalClaim(_) => crate::version::V13,
+            Self::NoteClaim(command) if matches!(command.note, super::ClaimNote::IsNamed(_)) => {
+                crate::version::V13
+            }
             Self::NoteOwners(_) | Self::CreateClaimForAdd(_) => V9,
             Self::Bind(bind) if bind.owners.is_some() => V9,
             Self::BindLent(lent) if lent.bind.owners.is_some() => V9,

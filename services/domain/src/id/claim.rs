@@ -105,6 +105,11 @@ const REVISION_BITS: u32 = 56;
 // === impl ClaimName ===
 
 impl ClaimName {
+    /// Returns true if both names are in the same namespace of the same cluster.
+    pub fn is_in_namespace_of(&self, other: &Self) -> bool {
+        self.cluster == other.cluster && self.namespace == other.namespace
+    }
+
     pub fn of_pod(cluster: ClusterName, namespace: Namespace, pod: PodName) -> Self {
         Self {
             cluster,

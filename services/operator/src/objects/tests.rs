@@ -336,3 +336,32 @@ fn a_pod_template_names_its_claim() {
     };
     assert_eq!(Vec::from_iter(fact.pod_annotations.into_values()), ["bank"]);
 }
+
+/// Promise: a template names its address while it can still start a pod that needs one: in a running Job or a stopped machine, but not in a finished Job or on the host's network.
+#[test]
+fn only_a_template_with_a_future_names_an_address() {
+    let object = |condition: &str, status: &str, host_network: bool| {
+        let metadata = json!({"annotations": {"berth.io/address": "10.0.0.7"}});
+        json!({
+            "metadata": {"name": "export"},
+            "spec": {"template": {"metadata": metadata, "spec": {"hostNetwork": host_network}}},
+            "status": {"conditions": [{"type": condition, "status": status}]},
+        })
+    };
+    let names_address = |report: Report| match report {
+        Report::Workload(fact) => !fact.pod_annotations.is_empty(),
+        _ => panic!("no workload"),
+    };
+    for (condition, status, host_network, expected) in [
+        ("Suspended", "True", false, true),
+        ("Complete", "False", false, true),
+        ("Complete", "True", false, false),
+        ("Failed", "True", false, false),
+        ("Suspended", "True", true, false),
+    ] {
+        let job = told::<super::Job>(object(condition, status, host_network));
+        assert_eq!(names_address(job), expected, "{condition} {status}");
+    }
+    let stopped = told::<super::VirtualMachine>(object("Ready", "False", false));
+    assert!(names_address(stopped));
+}

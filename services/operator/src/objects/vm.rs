@@ -9,7 +9,7 @@ use berth_proto::v1::{IpamClaimFact, VmInstanceFact, VmMigrationState, WorkloadF
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::workload::bare_workload_fact;
+use super::workload::{PodTemplate, bare_workload_fact};
 use super::{Metadata, Name, Object};
 
 /// The pod annotation that lists the secondary networks that Multus attaches.
@@ -20,6 +20,15 @@ const KUBEVIRT: &str = "kubevirt.io/v1";
 #[derive(Clone, Debug, Deserialize)]
 pub struct VirtualMachine {
     metadata: Metadata,
+    #[serde(default)]
+    spec: MachineSpec,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct MachineSpec {
+    /// The template of the machine's instances. KubeVirt copies its annotations to their pods.
+    template: PodTemplate,
 }
 
 /// A KubeVirt VirtualMachineInstance, which is one run of a virtual machine.
@@ -140,7 +149,12 @@ impl Object for VirtualMachine {
     defined_by_others!();
 
     fn fact(self) -> Report {
-        Report::Workload(bare_workload_fact::<Self>(self.metadata.key(), false))
+        let mut pod = self.spec.template.metadata;
+        Report::Workload(WorkloadFact {
+            pod_annotations: pod.take_berth_annotations(),
+            pod_labels: pod.labels,
+            ..bare_workload_fact::<Self>(self.metadata.key(), false)
+        })
     }
 }
 

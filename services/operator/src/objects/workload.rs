@@ -37,8 +37,28 @@ struct Strategy {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-struct PodTemplate {
-    metadata: Metadata,
+pub(super) struct PodTemplate {
+    pub(super) metadata: Metadata,
+    spec: PodSpec,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PodSpec {
+    host_network: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Status {
+    conditions: Option<Vec<Condition>>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    r#type: String,
+    status: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -46,6 +66,7 @@ struct PodTemplate {
 struct Workload {
     metadata: Metadata,
     spec: Spec,
+    status: Option<Status>,
 }
 
 macro_rules! workload {
@@ -100,18 +121,23 @@ pub(super) fn bare_workload_fact<K: Object>(name: Name, gone: bool) -> WorkloadF
 }
 
 impl Workload {
+    /// Returns true if the status is that of a Job that has completed or failed.
+    fn has_finished(&self) -> bool {
+        let conditions = self.status.iter().flat_map(|status| &status.conditions);
+        conditions.flatten().any(|condition| {
+            matches!(condition.r#type.as_str(), "Complete" | "Failed") && condition.status == "True"
+        })
+    }
+
     fn describe(self, named: WorkloadFact) -> WorkloadFact {
+        let is_finished = named.name.starts_with("Job/") && self.has_finished();
         // Accept any CronJob among the owners, because some versions of `kubectl create job --from`
         // do not mark it as the controller.
         let mut owners = self.metadata.owner_references.iter();
         let owner = owners.find(|owner| owner.kind == CronJob::TYPE.1);
         let job = self.spec.job_template.unwrap_or_default();
-        let mut pod = self
-            .spec
-            .template
-            .or(job.spec.template)
-            .unwrap_or_default()
-            .metadata;
+        let template = self.spec.template.or(job.spec.template).unwrap_or_default();
+        let mut pod = template.metadata;
         let mut misplaced = self.metadata.annotations;
         misplaced.extend(job.metadata.annotations);
         // Find Berth annotations that the user mistakenly put on the workload instead of on its pod
@@ -120,6 +146,11 @@ impl Workload {
         misplaced.retain(|name, _| {
             owner.is_none() && name.starts_with(OWN) && !pod.annotations.contains_key(name)
         });
+        // The servers hold the addresses that a template names. That is pointless if the template
+        // will start no more pods, or only pods that use the host's addresses.
+        if is_finished || template.spec.host_network {
+            pod.annotations.clear();
+        }
         let default_replicas = match named.name.split_once('/') {
             Some(("CronJob" | "DaemonSet" | "Job", _)) => u32::MAX,
             _ => 1,

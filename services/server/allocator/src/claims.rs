@@ -5,6 +5,7 @@
 //! It returns commands for the ledger, or warnings for the administrator.
 
 mod expiry;
+pub mod named;
 mod notes;
 mod waiting;
 mod warnings;
@@ -25,6 +26,8 @@ use std::sync::Arc;
 /// that have a pod, and up to this many that have none. At this rate, 100,000 claims are checked
 /// within minutes, at no noticeable cost.
 const CLAIMS_PER_STEP: usize = 512;
+/// A claim whose TTL ends within this time is checked in every step.
+const SOON_MS: u64 = 5_000;
 
 /// The inputs for checking claims: the leader's view of the ledger, the Kubernetes state that the
 /// operator reports, and the current ledger time.
@@ -50,16 +53,30 @@ pub(crate) struct Sweep {
     vacant_after: ClaimId,
     bound_after: ClaimId,
     expiry: Expiry,
+    /// True if the last step found more claims to save from expiry than one step handles.
+    is_behind: bool,
 }
 
 impl Sweep {
     /// Checks the next page of claims, and returns the changes that are due for them.
     pub fn advance(&mut self, inputs: &Inputs<'_>) -> Vec<Due> {
-        let vacant = inputs
+        // Check the claims that are about to expire in every step. Their page may come too late,
+        // for example after the server's machine was suspended.
+        let soon_ms = inputs.ledger_ms + SOON_MS;
+        let mut due = Vec::from_iter(
+            inputs
+                .view
+                .claims_ending_by(soon_ms)
+                .filter_map(|claim| self.expiry.check(claim, inputs))
+                .take(CLAIMS_PER_STEP),
+        );
+        self.is_behind = due.len() == CLAIMS_PER_STEP;
+        let mut vacant = inputs
             .view
             .expiring_claims(self.vacant_after, CLAIMS_PER_STEP);
         self.vacant_after = cursor_after(&vacant);
-        let mut due = self.expiry.due(&vacant, inputs);
+        vacant.retain(|claim| claim.release_at_ms().is_none_or(|at_ms| at_ms > soon_ms));
+        due.extend(self.expiry.due(&vacant, inputs));
         if inputs.view.version() >= V8 {
             let bound = inputs.view.bound_claims(self.bound_after, CLAIMS_PER_STEP);
             self.bound_after = cursor_after(&bound);
@@ -70,6 +87,12 @@ impl Sweep {
             );
         }
         due
+    }
+
+    /// Returns true if some claims that are about to expire have not been checked. The ledger must
+    /// not be told to expire anything until they have.
+    pub fn is_behind(&self) -> bool {
+        self.is_behind
     }
 }
 

@@ -7,8 +7,8 @@ use berthd_facts::annotations::canonical_spelling;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The default release policy for a specific address that a pod requests by annotation. The address
-/// is kept for ten minutes after its last pod is gone. The pod or its PodNetworking rule can set
-/// another policy.
+/// is kept for ten minutes after the last pod or pod template has ceased to name it. The pod or its
+/// PodNetworking rule can set another policy.
 pub(crate) const OF_NAMED_ADDRESS: Policy = Policy::Ttl { ttl_ms: 600_000 };
 /// The minimum TTL of a claim. With a shorter TTL, the claim could expire while its pod is being
 /// rescheduled. A new node may have to start and pull images first.

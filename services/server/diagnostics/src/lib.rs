@@ -19,6 +19,7 @@ pub mod leader;
 pub mod lists;
 pub mod mismatches;
 pub mod moving;
+mod named;
 mod objects;
 pub mod outside;
 pub mod overlaps;

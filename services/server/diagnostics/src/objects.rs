@@ -59,6 +59,7 @@ pub(crate) async fn list(
         found.extend(crate::operator::findings(&facts));
         let blocked = crate::moving::blocked_nodes(&ledger, &backend);
         found.extend(crate::pod_network::findings(&ledger, &facts, &blocked));
+        found.extend(crate::named::findings(&ledger, &backend));
         found.extend(crate::rollouts::findings(&ledger, &facts));
         found.extend(crate::side_effects::findings(&ledger, &facts));
         found.extend(ipam_claims(&ledger, &facts));

@@ -12,6 +12,7 @@ pub mod departure;
 mod findings;
 pub mod list;
 mod load_test;
+pub mod named;
 pub mod network;
 mod observed;
 pub mod place;

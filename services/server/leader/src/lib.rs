@@ -13,6 +13,7 @@ pub mod caller_version;
 pub mod egress;
 pub mod engine;
 pub mod guard;
+pub mod named_addresses;
 pub mod old_claims;
 pub mod outside;
 pub mod refusals;

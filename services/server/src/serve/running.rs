@@ -183,6 +183,8 @@ impl Running {
             .push(tokio::spawn(self.engine.backend().auditor.run()));
         let old_claims = berthd_leader::old_claims::supervise(self.engine.backend());
         self.background_tasks.push(tokio::spawn(old_claims));
+        let named = berthd_leader::named_addresses::supervise(self.engine.backend());
+        self.background_tasks.push(tokio::spawn(named));
         self.background_tasks
             .push(tokio::spawn(self.engine.backend().egress.run()));
         let labels = self.engine.backend().registration.watch_labels();

@@ -79,6 +79,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
             Held,
             Held,
             &[
+                "create-claim",
                 "describe-claim",
                 "extend-claim",
                 "note-claim",

@@ -1,28 +1,34 @@
 //! Extends or deletes claims that no pod currently holds, according to their release policies.
 //! Missing information about Kubernetes is never taken as proof that a claim's owner is gone.
 
+use super::notes::note;
 use super::waiting::WaitingPods;
 use super::{Due, Inputs};
 use crate::request::slots::pod_of_slot;
-use berth_domain::command::{Command, DeleteClaim, ExtendClaim, FactsVersion};
+use berth_domain::command::{ClaimNote, Command, DeleteClaim, ExtendClaim, FactsVersion};
 use berth_domain::id::{ClaimId, ClaimIdentity, Generation, Owners};
-use berth_domain::row::{Claim, ClaimState, Policy};
+use berth_domain::row::{Claim, Policy};
+use berth_domain::version::V13;
 use berth_domain::workload::stateful_set_of;
-use berthd_facts::Lookup;
+use berthd_facts::annotations::addresses::AddressList;
+use berthd_facts::{Lookup, Namer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The grace period after a scale-down, before a claim that the workload no longer needs is
-/// deleted. If the workload is scaled up again within this time, it keeps the address.
-const SCALE_DOWN_GRACE_MS: u64 = 30_000;
+const NAMED: &str = "a pod or a pod template names the claim";
+const UNNAMED: &str = "no pod or pod template names the claim any more";
+/// The time between the moment at which a claim becomes surplus, and its deletion. A workload that
+/// is scaled up or created again within this time keeps the address.
+const GRACE_MS: u64 = 30_000;
 /// How often a claim's TTL is extended. If a quarter of the TTL is shorter than this, that interval
 /// is used instead. A claim may therefore expire up to one interval late, but never early.
 const EXTENDED_EVERY_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
-    /// The claims that their workloads no longer need after a scale-down. Each entry has the
-    /// claim's generation, and the ledger time at which the claim was first seen to be surplus.
+    /// The surplus claims: those that a scale-down has left over, and provisional ones that nothing
+    /// names. Each entry has the claim's generation, and the ledger time at which the claim was
+    /// first seen to be surplus.
     surplus: BTreeMap<ClaimId, (Generation, u64)>,
     waiting: WaitingPods,
 }
@@ -31,11 +37,22 @@ impl Expiry {
     pub fn due(&mut self, claims: &[Arc<Claim>], inputs: &Inputs<'_>) -> Vec<Due> {
         self.surplus
             .retain(|id, _| inputs.view.claim_by_id(*id).is_some());
+        let due = claims.iter().filter_map(|claim| self.check(claim, inputs));
+        due.collect()
+    }
+
+    /// Returns the change that is due for a claim that no pod holds, if any.
+    pub fn check(&mut self, claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
         // Delete no claims during a recovery. Until all nodes have reported their pods, any claim
         // may still be in use.
         let may_end = inputs.view.recovering().is_none();
-        let due = claims.iter().filter_map(|claim| match claim.policy {
-            Policy::Ttl { ttl_ms } => self.extend_ttl_if_needed(claim, ttl_ms, inputs),
+        match claim.policy {
+            _ if claim.is_provisional() => {
+                let is_unwanted = may_end && is_known_unwanted(claim, inputs);
+                self.has_grace_ended(claim, is_unwanted, inputs)
+                    .then(|| note_naming(claim, false, inputs))
+            }
+            Policy::Ttl { ttl_ms } => self.control_ttl(claim, ttl_ms, inputs),
             Policy::Delete if may_end && !claim.has_unknown_use() => {
                 let version = owner_deleted(claim, inputs)?;
                 Some(delete_claim(
@@ -46,42 +63,58 @@ impl Expiry {
             }
             Policy::OnScaleDown if may_end => self.delete_if_scaled_down(claim, inputs),
             _ => None,
-        });
-        due.collect()
+        }
     }
 
     fn delete_if_scaled_down(&mut self, claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
+        let version = surplus(claim, inputs);
+        let is_due = self.has_grace_ended(claim, version.is_some(), inputs);
+        let version = version.filter(|_| is_due)?;
+        Some(delete_claim(
+            claim,
+            version,
+            "the claim's workload was scaled down",
+        ))
+    }
+
+    /// Records whether the claim is surplus now. Returns true if it has been so for `GRACE_MS`.
+    fn has_grace_ended(&mut self, claim: &Claim, is_surplus: bool, inputs: &Inputs<'_>) -> bool {
         let seen = self.surplus.remove(&claim.id);
-        let version = surplus(claim, inputs)?;
+        if !is_surplus {
+            return false;
+        }
         let since_ms = match seen {
             Some((generation, since_ms)) if generation == claim.generation => since_ms,
             _ => inputs.ledger_ms,
         };
         self.surplus.insert(claim.id, (claim.generation, since_ms));
-        (inputs.ledger_ms >= since_ms + SCALE_DOWN_GRACE_MS)
-            .then(|| delete_claim(claim, version, "the claim's workload was scaled down"))
+        inputs.ledger_ms >= since_ms + GRACE_MS
     }
 
-    /// Returns a command that extends the claim's TTL, if one is needed. The TTL counts from the
-    /// last time that a pod for the claim was seen, even if that pod has no sandbox.
-    fn extend_ttl_if_needed(
-        &mut self,
-        claim: &Claim,
-        ttl_ms: u64,
-        inputs: &Inputs<'_>,
-    ) -> Option<Due> {
-        let ClaimState::Held { release_at_ms, .. } = claim.state else {
-            return None;
+    /// Returns a command that stops, starts or extends the claim's TTL, if one is needed. The TTL
+    /// counts from the last time that something named the claim, or that a pod for it was seen.
+    fn control_ttl(&mut self, claim: &Claim, ttl_ms: u64, inputs: &Inputs<'_>) -> Option<Due> {
+        let cluster = &claim.name.cluster;
+        let can_stop = inputs.view.version() >= V13 && claim.had_a_holder();
+        let Some(release_at_ms) = claim.release_at_ms() else {
+            let must_start =
+                can_stop && !is_named(claim, inputs) && !inputs.facts.is_silent(cluster);
+            return must_start.then(|| note_naming(claim, false, inputs));
         };
-        let left_ms = release_at_ms?.saturating_sub(inputs.ledger_ms);
+        let left_ms = release_at_ms.saturating_sub(inputs.ledger_ms);
         if left_ms >= ttl_ms {
             return None;
         }
-        let cluster = &claim.name.cluster;
+        let is_named = is_named(claim, inputs);
+        if is_named && can_stop {
+            return Some(note_naming(claim, true, inputs));
+        }
         let step_ms = EXTENDED_EVERY_MS.min(ttl_ms / 4);
-        let (for_ms, reason) = if self.waiting.has_pod_for(&claim.name, inputs) {
+        let (for_ms, reason) = if is_named {
+            (ttl_ms.saturating_add(step_ms), NAMED)
+        } else if self.waiting.has_pod_for(&claim.name, inputs) {
             (ttl_ms.saturating_add(step_ms), "a pod for the claim exists")
-        } else if left_ms < step_ms && inputs.facts.is_awaited(cluster) {
+        } else if left_ms < step_ms && inputs.facts.is_silent(cluster) {
             (
                 2 * step_ms,
                 "berth-operator does not report whether the claim's pod exists",
@@ -99,6 +132,47 @@ impl Expiry {
             facts: inputs.facts.last_version(cluster),
             reason,
         })
+    }
+}
+
+/// Returns true if a pod or a pod template names the claim, by its key or by its address. A claim
+/// that is named after a pod counts only for that pod's StatefulSet, because no other pod could use
+/// it.
+fn is_named(claim: &Claim, inputs: &Inputs<'_>) -> bool {
+    let name = &claim.name;
+    let has_key = matches!(name.identity, ClaimIdentity::Key(_));
+    let stateful_set = name.pod().and_then(stateful_set_of).map(|(set, _)| set);
+    inputs.facts.is_key_named(name)
+        || inputs
+            .facts
+            .is_address_named(name, &claim.addresses, |namer, _| {
+                has_key || stateful_set.as_deref() == Some(&*namer.object)
+            })
+}
+
+/// Returns true if up-to-date Kubernetes state shows that no pod can use this provisional claim.
+fn is_known_unwanted(claim: &Claim, inputs: &Inputs<'_>) -> bool {
+    let Inputs { view, facts, .. } = inputs;
+    let has_whole_entry = |_: &Namer, list: &AddressList| {
+        let places = claim.addresses.iter().filter_map(|at| list.position(*at));
+        places
+            .filter_map(|place| list.nth(place))
+            .any(|entry| entry.iter().all(|at| claim.addresses.contains(at)))
+    };
+    // If the vSwitch has become dual-stack, the claim is replaced by one with two addresses.
+    let lacks_family = view
+        .vswitch_by_id(claim.vswitch)
+        .is_some_and(|row| row.is_missing_added_family(&claim.addresses));
+    let is_wanted = facts.is_key_named(&claim.name)
+        || !lacks_family && facts.is_address_named(&claim.name, &claim.addresses, has_whole_entry);
+    !is_wanted && !facts.is_silent(&claim.name.cluster)
+}
+
+fn note_naming(claim: &Claim, is_named: bool, inputs: &Inputs<'_>) -> Due {
+    Due {
+        command: note(claim, ClaimNote::IsNamed(is_named)),
+        facts: inputs.facts.last_version(&claim.name.cluster),
+        reason: if is_named { NAMED } else { UNNAMED },
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn outlives_its_pod(claim: &Claim) -> bool {
 
 /// Returns a command that copies missing information from the claim's current pod into the claim.
 /// Returns `None` if nothing is missing. The information is one of these:
-/// - The release policy, if the claim was recreated during a recovery.
+/// - The release policy, if the claim was provisional or was recreated during a recovery.
 /// - The pod's workload, if that workload never reuses pod names.
 pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
     let ClaimState::Bound { key, .. } = &claim.state else {
@@ -45,7 +45,7 @@ pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
         let policy = asked_policy(claim, holder, &fact, inputs)?;
         (
             ClaimNote::Policy(policy),
-            "a recovered claim gets the release policy that its pod asks for",
+            "the claim gets the release policy that its pod asks for",
         )
     } else if outlives_its_pod(claim) && claim.renaming_workload().is_none() {
         (
@@ -113,7 +113,7 @@ pub fn note_from_history(claim: &Claim, newest_first: &[EventGroup]) -> Option<C
     Some(note(claim, ClaimNote::HadHolder(had_holder)))
 }
 
-fn note(claim: &Claim, note: ClaimNote) -> Command {
+pub(super) fn note(claim: &Claim, note: ClaimNote) -> Command {
     Command::NoteClaim(NoteClaim {
         claim: claim.id,
         name: claim.name.clone(),

@@ -14,6 +14,7 @@ mod next_address;
 mod other_zone;
 mod own_claim;
 mod placement;
+mod provisional;
 mod requirements;
 mod rivals;
 mod slot;
@@ -214,6 +215,7 @@ pub(super) fn decide(
         Err(decision) => return *decision,
     };
     if let Some(decision) = vm::decide(add, node, &known, allocations, world)
+        .or_else(|| provisional::decide(add, world))
         .or_else(|| key::decide(add, node, &known, allocations, world))
         .or_else(|| slot::decide(add, node, &known, allocations, world))
     {

@@ -60,7 +60,6 @@ impl Housekeeping {
 impl Router {
     /// Runs the periodic work now, and schedules the next run in one second.
     pub(super) fn run_housekeeping(&mut self, context: &mut Context<Self>) {
-        self.expire(context);
         let now_ms = context.now_ms();
         if let Some(leading) = self.leading() {
             leading.term.journal.deliver(ReadClock);
@@ -69,6 +68,8 @@ impl Router {
             leading.time_recovery_out(now_ms);
             leading.watch_claims(now_ms);
         }
+        // This must follow `watch_claims`, which saves the claims that are still wanted.
+        self.expire(context);
         self.park_claims(context);
         self.watch_nodes();
         self.scan_for_departed_pods(context);
@@ -83,7 +84,8 @@ impl Router {
         };
         let ledger_ms = leading.term.clock.ledger_ms(now_ms);
         let house = &mut leading.housekeeping;
-        if house.expiring || house.due_ms.is_none_or(|due_ms| due_ms > ledger_ms) {
+        let is_due = house.due_ms.is_some_and(|due_ms| due_ms <= ledger_ms);
+        if house.expiring || !is_due || house.claims.is_behind() {
             return;
         }
         house.expiring = true;

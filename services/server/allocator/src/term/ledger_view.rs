@@ -76,6 +76,8 @@ pub struct LedgerView {
     claim_addresses: BTreeSet<(IpAddr, ClaimId)>,
     /// The claims that have two sandboxes, because a virtual machine is being live-migrated.
     migrating: BTreeSet<ClaimId>,
+    /// The claims whose TTL is running, ordered by the ledger time at which it ends.
+    deadlines: BTreeSet<(u64, ClaimId)>,
     places: Places,
     earmarks: Earmarks,
     uses: Uses,
@@ -307,10 +309,16 @@ impl LedgerView {
         self.bound_at_ms.get(&id).copied().unwrap_or_default()
     }
 
-    /// Returns up to `limit` claims that no pod holds any more, and that their release policy may
-    /// delete. They are ordered by ID, starting after `after`.
+    /// Returns up to `limit` claims that no pod holds, and that are provisional or have a release
+    /// policy that may delete them. They are ordered by ID, starting after `after`.
     pub(crate) fn expiring_claims(&self, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
         self.page(&self.expiring, after, limit)
+    }
+
+    /// Returns the claims whose TTL ends at or before this ledger time, earliest first.
+    pub(crate) fn claims_ending_by(&self, ledger_ms: u64) -> impl Iterator<Item = &Arc<Claim>> {
+        let ending = self.deadlines.range(..=(ledger_ms, ClaimId(u64::MAX)));
+        ending.filter_map(|(_, id)| self.claims.get(id))
     }
 
     /// Returns up to `limit` claims that a pod currently holds. They are ordered by ID, starting
@@ -545,6 +553,9 @@ impl LedgerView {
             for address in &before.addresses {
                 self.claim_addresses.remove(&(*address, id));
             }
+            if let Some(at_ms) = before.release_at_ms() {
+                self.deadlines.remove(&(at_ms, id));
+            }
             self.expiring.remove(&id);
             self.bound.remove(&id);
             self.migrating.remove(&id);
@@ -560,11 +571,14 @@ impl LedgerView {
             self.claim_addresses
                 .extend(after.addresses.iter().map(|at| (*at, id)));
             self.secondary_claims.extend(secondary(after));
+            self.deadlines
+                .extend(after.release_at_ms().map(|at_ms| (at_ms, id)));
             self.migrating.extend(after.standby().map(|_| id));
             if matches!(after.state, ClaimState::Bound { .. }) {
                 self.promises.end(&after.name);
                 self.bound.insert(id);
-            } else if after.policy != Policy::Never && !after.is_unused() {
+            } else if after.policy != Policy::Never && !after.is_unused() || after.is_provisional()
+            {
                 self.expiring.insert(id);
             }
         }

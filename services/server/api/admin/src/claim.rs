@@ -14,7 +14,7 @@ use super::pool::{self, groups};
 use super::{AdminService, chosen, give_way, pod_networking, view};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
-use berth_domain::apply::find_adoptable_allocation;
+use berth_domain::apply::{find_adoptable_allocation, find_provisional_claim};
 use berth_domain::command::{
     Command, CreateClaim, DeleteClaim, FenceChange, Proof, Release, SetFence,
 };
@@ -66,7 +66,10 @@ pub(super) async fn create(
     }
     let ranges = match repeated {
         Some(first_attempt) => first_attempt,
-        None => former::narrow(service, &request, &claim, &vswitches, ranges).await?,
+        None => {
+            let ranges = former::narrow(service, &request, &claim, &vswitches, ranges).await?;
+            with_provisional_addresses(service, &claim, ranges).await?
+        }
     };
     // If the claim's pod is already running, the claim can take over the pod's current address.
     // That is not possible if the claim has security groups, because those may require a new ENI.
@@ -210,6 +213,28 @@ async fn addresses_of_first_attempt(
         last: address,
     };
     Ok(Some(addresses.into_iter().map(single).collect()))
+}
+
+/// If a provisional claim holds the requested address, returns all of that claim's addresses, so
+/// that the new claim can take it over. Otherwise returns `ranges`.
+async fn with_provisional_addresses(
+    service: &AdminService,
+    claim: &ClaimName,
+    ranges: Vec<AddressRange>,
+) -> Result<Vec<AddressRange>, Failure> {
+    let [AddressRange { first, last }] = ranges[..] else {
+        return Ok(ranges);
+    };
+    let name = claim.clone();
+    let query = move |ledger: &Ledger| {
+        let held = find_provisional_claim(ledger, &name, first).filter(|_| first == last)?;
+        let single = |at: &IpAddr| AddressRange {
+            first: *at,
+            last: *at,
+        };
+        Some(Vec::from_iter(held.addresses.iter().map(single)))
+    };
+    Ok(service.backend.reads.read(query).await?.unwrap_or(ranges))
 }
 
 /// If the claim's pod is already running and its addresses match the requested vSwitches and

@@ -304,8 +304,8 @@ impl Declaration {
             .filter_map(|range| ledger.claim_with(range.first))
             .find(|claim| {
                 matches!(&claim.name.identity, ClaimIdentity::Key(key) if key.address().is_some())
-                    && claim.name.cluster == self.name.cluster
-                    && claim.name.namespace == self.name.namespace
+                    && claim.name.is_in_namespace_of(&self.name)
+                    && !claim.yields_to(&self.name)
                     && (self.name.pod().is_none()
                         || is_created_with_resource(claim, self.created_wall_ms))
             });

@@ -88,6 +88,16 @@ impl AddressList {
         self.families.iter().map(of_family).collect()
     }
 
+    /// Returns the index of the first pod for which the list has `wanted`. This is the inverse of
+    /// [`Self::nth`].
+    pub fn position(&self, wanted: IpAddr) -> Option<u32> {
+        self.families.iter().find_map(|ranges| {
+            let at = ranges.iter().position(|range| range.contains(wanted))?;
+            let offset = number(wanted) - number(ranges[at].first);
+            u32::try_from(count(&ranges[..at]).saturating_add(offset)).ok()
+        })
+    }
+
     /// Returns all address ranges in the list, of both families.
     pub fn ranges(&self) -> Vec<AddressRange> {
         self.families.concat()
@@ -116,6 +126,9 @@ mod tests {
         ] {
             let list = AddressList::parse(text).expect(text);
             assert_eq!(format!("{:?}", list.nth(place)), expected, "{text}");
+            for address in list.nth(place).into_iter().flatten() {
+                assert_eq!(list.position(address), Some(place), "{text}");
+            }
         }
         for (text, reason) in [
             (" ", "is empty"),

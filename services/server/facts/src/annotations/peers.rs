@@ -57,6 +57,11 @@ fn address<'a>(all: &'a Annotations, link: Link<'_>) -> Option<(&'a str, String)
     Some((name, value.clone()))
 }
 
+/// Returns true if `name` is a Calico or kube-ovn annotation that requests an address.
+pub(crate) fn is_address_annotation(name: &str) -> bool {
+    CALICO.contains(&name) || KUBE_OVN.iter().any(|end| name.ends_with(end))
+}
+
 /// Returns the name of the secondary network that a kube-ovn annotation applies to.
 pub(super) fn network(annotation: &str) -> Option<&str> {
     let provider = KUBE_OVN

@@ -3,6 +3,7 @@
 
 use super::addresses::Addresses;
 use super::declared;
+use super::named::Namers;
 use super::network::FailedSandbox;
 use super::pod_ips::PodIps;
 use super::sharded::ShardedMap;
@@ -61,6 +62,7 @@ pub(super) struct List {
     pub(super) workloads: ShardedMap<(String, String), Arc<Workload>>,
     /// Maps each Job to its pods. A Job may be reported after its pods, which must then be updated.
     pub(super) job_pods: HashMap<(String, String), HashSet<(Namespace, PodName)>>,
+    pub(super) namers: Namers,
     pub(super) vms: Vms,
     pub(super) network: Option<v1::ClusterNetworkFact>,
     pub(super) failed_sandboxes: HashMap<(String, String), FailedSandbox>,
@@ -192,7 +194,10 @@ impl List {
                 finding: Some(finding),
                 ..
             }) => put(&mut self.findings, name, gone, finding),
-            Report::Workload(object) if vms::is_vm_object(&object) => self.vms.apply_report(object),
+            Report::Workload(object) if vms::is_vm_object(&object) => {
+                self.namers.record_workload(&object, interners);
+                self.vms.apply_report(object)
+            }
             Report::Workload(workload) => {
                 let key = (workload.namespace.clone(), workload.name.clone());
                 if !workload.gone {
@@ -201,6 +206,7 @@ impl List {
                 if self.synced_at_ms > 0 && workload.gone == self.workloads.contains_key(&key) {
                     self.declared.record_workload_change(&key, workload.gone);
                 }
+                self.namers.record_workload(&workload, interners);
                 let gone = workload.gone;
                 let row = Workload::from_report(workload, interners);
                 put(&mut self.workloads, key, gone, Arc::new(row))
@@ -309,6 +315,7 @@ impl List {
         let present = (!gone).then_some(&fact);
         self.index_pod_ips(&key, present);
         self.addresses.record_pod(&key, present);
+        self.namers.record_pod(&key, present);
         put(&mut self.pods, key, gone, fact)
     }
 }

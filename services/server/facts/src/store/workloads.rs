@@ -3,6 +3,7 @@
 
 use super::list::List;
 use super::{FRESH_MS, Facts, OPERATOR_EPOCH_MIN, PodFact};
+use crate::annotations;
 use crate::pod::Interners;
 use crate::pod::PodTemplate;
 use berth_domain::command::FactsVersion;
@@ -13,7 +14,7 @@ use berth_domain::workload::{self, Selection};
 use berth_policy::PodLabels;
 use berth_proto::v1;
 use berthd_replica::failure::Failure;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -38,7 +39,8 @@ pub struct Workload {
     pub recreates: bool,
     /// The labels of the workload's pod template.
     pub pod_labels: Arc<PodLabels>,
-    /// The annotations of the workload's pod template that Berth reads.
+    /// The annotations of the workload's pod template that Berth reads. Empty if the workload will
+    /// start no pod that needs an address, as with a finished Job.
     pub pod_annotations: HashMap<String, String>,
     /// Berth's pod annotations that are on the workload itself, but not in its pod template.
     pub misplaced_annotations: HashMap<String, String>,
@@ -326,7 +328,21 @@ impl Facts {
             .collect()
     }
 
-    fn read_list<T>(
+    /// Returns the annotations that Berth reads in a workload's current pod template, with their
+    /// spelling normalized. Returns `None` if the workload is unknown.
+    pub fn template_annotations(
+        &self,
+        cluster: &ClusterName,
+        namespace: &Namespace,
+        workload: &str,
+    ) -> Option<BTreeMap<String, String>> {
+        let found = self.read_list(cluster, |list| {
+            list.workload(namespace.as_str(), workload).cloned()
+        })?;
+        Some(annotations::normalize(found.pod_annotations.clone()))
+    }
+
+    pub(super) fn read_list<T>(
         &self,
         cluster: &ClusterName,
         read: impl FnOnce(&List) -> Option<T>,

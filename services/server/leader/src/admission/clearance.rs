@@ -212,7 +212,9 @@ fn may_belong_to_lost_claim(ledger: &Ledger, address: IpAddr) -> bool {
 /// command.
 pub(super) fn requested_addresses(command: &Command) -> &[IpAddr] {
     match command {
-        Command::CreateClaim(create) | Command::CreateClaimForAdd(create) => &create.addresses,
+        Command::CreateClaim(create)
+        | Command::CreateClaimForAdd(create)
+        | Command::CreateProvisionalClaim(create) => &create.addresses,
         Command::MoveClaim(moved) => &moved.addresses,
         Command::SetNextAddress(set) => set.next.as_ref().map_or(&[], |next| &next.addresses),
         Command::SetClaimTemplate(set) => &set.addresses,
@@ -223,12 +225,12 @@ pub(super) fn requested_addresses(command: &Command) -> &[IpAddr] {
 
 fn requester(ledger: &Ledger, command: &Command) -> Option<Requester> {
     Some(match command {
-        Command::CreateClaim(create) | Command::CreateClaimForAdd(create) => {
-            match create.name.template() {
-                Some(name) => Requester::Template(ledger.claim_template(&name)?.clone()),
-                None => Requester::Claim(create.name.clone()),
-            }
-        }
+        Command::CreateClaim(create)
+        | Command::CreateClaimForAdd(create)
+        | Command::CreateProvisionalClaim(create) => match create.name.template() {
+            Some(name) => Requester::Template(ledger.claim_template(&name)?.clone()),
+            None => Requester::Claim(create.name.clone()),
+        },
         Command::MoveClaim(moved) => Requester::Claim(ledger.claim(moved.claim)?.name.clone()),
         Command::SetNextAddress(set) => Requester::Claim(ledger.claim(set.claim)?.name.clone()),
         Command::SetClaimTemplate(set) => Requester::Template(set.template.clone().into()),

@@ -72,12 +72,13 @@ impl Requester {
                 });
                 // The previous claim may have been created for an address in a pod's annotation.
                 // Let a named claim in the same namespace take over that address, because the pod
-                // will use the named claim from now on.
+                // will use the named claim from now on. A claim for an annotation's address also
+                // succeeds any other claim, such as one that has ended with its pod.
+                let is_of_address = |name: &ClaimName| matches!(&name.identity, ClaimIdentity::Key(key) if key.address().is_some());
                 let is_successor = claim.is_some_and(|last| {
-                    matches!(&last.identity, ClaimIdentity::Key(key) if key.address().is_some())
+                    last.is_in_namespace_of(name)
                         && matches!(name.identity, ClaimIdentity::Key(_))
-                        && last.cluster == name.cluster
-                        && last.namespace == name.namespace
+                        && (is_of_address(last) || is_of_address(name))
                 });
                 claim == Some(name) || is_its_pod || is_successor
             }

@@ -7,11 +7,14 @@
 use super::{AdmissionGate, clearance, in_use};
 use crate::dispatch::TakenBack;
 use berth_domain::Ledger;
+use berth_domain::apply::find_provisional_claim;
 use berth_domain::command::{Command, Proposal};
+use berth_domain::id::ClaimName;
 use berth_domain::outcome::{Answer, Refusal};
 use berth_domain::row::{AddressState, Phase};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Allocate;
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -36,6 +39,7 @@ impl AdmissionGate {
     {
         let end = Instant::now() + Duration::from_millis(deadline_ms);
         let mut kept = Vec::new();
+        let mut provisional = BTreeSet::new();
         loop {
             let mut answer = attempt(deadline_ms).await;
             let needs_claim = |failure: &&Failure| {
@@ -72,6 +76,9 @@ impl AdmissionGate {
             }
             match taken {
                 Some(taken) => kept.push(taken),
+                // The leader has meanwhile created a provisional claim for this very pod.
+                None if self.is_held_for(address, request).await && provisional.insert(address) => {
+                }
                 None => return Err(self.address_in_use_error(address, request).await),
             }
             deadline_ms = remaining_ms(end);
@@ -99,6 +106,14 @@ impl AdmissionGate {
             (_, Some(command), Some(add)) => self.change_claim(command.clone(), add).await,
             _ => Err(failure.clone()),
         }
+    }
+
+    /// Returns true if a provisional claim of the request's namespace holds `address`.
+    async fn is_held_for(&self, address: IpAddr, request: &Allocate) -> bool {
+        let pod = request.pod.clone();
+        let name = ClaimName::of_pod(request.key.cluster.clone(), pod.namespace, pod.name);
+        let query = move |ledger: &Ledger| find_provisional_claim(ledger, &name, address).is_some();
+        self.reads.read(query).await.unwrap_or(false)
     }
 
     /// Proposes an administrator's command. Some commands ask for specific addresses, for example a

@@ -7,6 +7,7 @@ mod lending;
 mod machine_id;
 mod named;
 mod one;
+mod provisional;
 mod reimaged;
 mod samples;
 mod sessions;

@@ -4,10 +4,10 @@ use crate::term::LedgerView;
 use berth_actors::ManualClock;
 use berth_domain::Ledger;
 use berth_domain::command::{
-    Bind, BindClaim, CreateClaim, Header, Proof, Release, SetClusterVersion,
+    Bind, BindClaim, CreateClaim, Expire, Header, Proof, Release, SetClusterVersion,
 };
 use berth_domain::id::*;
-use berth_domain::version::V4;
+use berth_domain::version::{ClusterVersion, V4, V12};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::{Facts, Session};
@@ -141,6 +141,49 @@ impl World {
         }));
     }
 
+    /// Reports the StatefulSet at zero replicas, with this annotation in its pod template.
+    fn template(&mut self, annotation: &str, value: &str) {
+        self.say(Report::Workload(v1::WorkloadFact {
+            namespace: "web".into(),
+            name: "StatefulSet/db".into(),
+            pod_annotations: [(annotation.into(), value.into())].into(),
+            ..v1::WorkloadFact::default()
+        }));
+    }
+
+    fn raise(&mut self, to: ClusterVersion) {
+        self.apply(Command::SetClusterVersion(SetClusterVersion { to }));
+    }
+
+    /// Adds the claim key=vip for 10.0.0.30 with this command.
+    fn add_key(&mut self, create: fn(CreateClaim) -> Command, policy: Policy) {
+        self.apply(create(CreateClaim {
+            name: ClaimName {
+                identity: ClaimIdentity::Key(ClaimKey::new("vip").expect("a key")),
+                ..db_2()
+            },
+            vswitch: self.claim().expect("made").vswitch,
+            addresses: vec![ip("10.0.0.30")],
+            policy,
+            security_groups: Vec::new(),
+        }));
+    }
+
+    /// Lets `seconds` pass, and returns true if key=vip is still there.
+    fn keeps_key(&mut self, seconds: u64) -> bool {
+        self.pass(seconds);
+        self.ledger.claim_with(ip("10.0.0.30")).is_some()
+    }
+
+    /// Lets a day pass without any report and without any check, and then checks once.
+    fn stall(&mut self) {
+        self.clock.advance(86_400_000);
+        for due in self.look() {
+            self.apply(due.command);
+        }
+        self.apply(Command::Expire(Expire { limit: 100 }));
+    }
+
     fn pod(&mut self, gone: bool) {
         self.say(Report::Pod(v1::PodFact {
             namespace: "web".into(),
@@ -168,9 +211,7 @@ impl World {
             for due in self.look() {
                 self.apply(due.command);
             }
-            self.apply(Command::Expire(berth_domain::command::Expire {
-                limit: 100,
-            }));
+            self.apply(Command::Expire(Expire { limit: 100 }));
         }
         self.claim().is_some()
     }
@@ -219,4 +260,70 @@ fn a_ttl_counts_from_the_pod() {
     let mut world = World::new(Policy::Ttl { ttl_ms: TTL_MS });
     assert!(world.pass(TTL_MS / 1_000 - 1));
     assert!(!world.pass(2), "nobody has seen it since");
+}
+
+/// Promise: a TTL begins only when no template names the claim's key or address, also during an upgrade. Control: other names keep nothing.
+#[test]
+fn a_ttl_waits_for_the_template() {
+    let ttl_s = TTL_MS / 1_000;
+    for version in [V12, V13] {
+        for (annotation, value, is_named) in [
+            ("berth.io/address", "10.0.0.30", true),
+            ("berth.io/address.net1", "fd00::1, 10.0.0.30", true),
+            ("berth.io/address", "10.0.0.1-10.255.0.0", true),
+            ("cni.projectcalico.org/ipAddrs", r#"["10.0.0.30"]"#, true),
+            ("berth.io/Claim", "VIP", true),
+            ("berth.io/claim", "other", false),
+            ("berth.io/address", "10.0.0.31-40", false),
+        ] {
+            let mut world = World::new(Policy::Never);
+            world.raise(version);
+            world.add_key(Command::CreateClaimForAdd, Policy::Ttl { ttl_ms: TTL_MS });
+            world.template(annotation, value);
+            assert_eq!(world.keeps_key(ttl_s + 100), is_named, "{value}");
+            world.replicas(0);
+            assert_eq!(world.keeps_key(ttl_s - 1), is_named, "{value}");
+            assert!(!world.keeps_key(63), "{value}");
+        }
+    }
+}
+
+/// Promise: a claim that a StatefulSet's list names costs no log entries while it waits, and stays through any silence.
+#[test]
+fn a_named_claim_rests() {
+    let mut world = World::new(Policy::Ttl { ttl_ms: TTL_MS });
+    world.raise(V13);
+    world.template("berth.io/address", "10.0.0.7-9");
+    world.pass(1);
+    let row = world.claim().cloned();
+    world.pass(120);
+    world.stall();
+    assert!(row.is_some());
+    assert_eq!(world.claim(), row.as_ref());
+}
+
+/// Promise: a TTL does not run out while the leader is suspended, or before the operator has reported again. Control: afterwards it does.
+#[test]
+fn a_stall_ends_no_claim() {
+    let mut world = World::new(Policy::Ttl { ttl_ms: TTL_MS });
+    // The periodic sweep has just passed the claim's page.
+    world.sweep.vacant_after = ClaimId(u64::MAX);
+    world.stall();
+    assert!(world.claim().is_some());
+    assert!(!world.pass(122));
+}
+
+/// Promise: a provisional claim ends half a minute after current facts show that nothing names it, even with the policy keep.
+#[test]
+fn a_typo_leaks_nothing() {
+    let mut world = World::new(Policy::Never);
+    world.raise(V13);
+    world.add_key(Command::CreateProvisionalClaim, Policy::Never);
+    world.template("berth.io/address", "10.0.0.30");
+    assert!(world.keeps_key(100));
+    world.template("berth.io/address", "10.0.0.31");
+    assert!(world.keeps_key(20));
+    world.stall();
+    assert!(world.keeps_key(29), "silence is no proof");
+    assert!(!world.keeps_key(3));
 }

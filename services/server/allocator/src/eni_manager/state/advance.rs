@@ -7,7 +7,9 @@ use crate::eni_manager::choice::{self, Choice, Decision, Found, Plan};
 use crate::eni_manager::work::*;
 use crate::term::message::without;
 use berth_domain::choose::{Barred, Families};
-use berth_domain::command::{self, BindLent, Command, FactsVersion, Proof, Proposal};
+use berth_domain::command::{
+    self, BindLent, ClaimNote, Command, FactsVersion, NoteClaim, Proof, Proposal,
+};
 use berth_domain::id::{AttachmentKey, Reason};
 use berth_domain::version::V9;
 use berthd_facts::Lookup;
@@ -153,6 +155,13 @@ impl EniManagerState {
         out: &mut Vec<Effect>,
     ) -> Option<Box<Add>> {
         let (what, why) = match command {
+            Command::NoteClaim(NoteClaim {
+                note: ClaimNote::Policy(_),
+                ..
+            }) => (
+                "the claim's release policy could not be set",
+                "the claim's first pod asks for this release policy",
+            ),
             Command::NoteClaim(_) => (
                 "the pod's earlier claim could not be ended",
                 "the pod was faster than its claim template or rule",

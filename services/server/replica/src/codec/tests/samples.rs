@@ -198,7 +198,11 @@ pub fn command() -> impl Strategy<Value = Command> {
         }),
         (claim_name(), any::<u64>(), addresses(), policy(), groups()).prop_map(
             |(name, vswitch, addresses, policy, security_groups)| {
-                let form = [Command::CreateClaim, Command::CreateClaimForAdd][vswitch as usize % 2];
+                let form = [
+                    Command::CreateClaim,
+                    Command::CreateClaimForAdd,
+                    Command::CreateProvisionalClaim,
+                ][vswitch as usize % 3];
                 form(CreateClaim {
                     name,
                     vswitch: VSwitchId(vswitch),

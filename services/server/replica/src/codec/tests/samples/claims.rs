@@ -160,6 +160,7 @@ fn claim_note() -> impl Strategy<Value = ClaimNote> {
     let workload = WorkloadName::new("Job/report").expect("allowed");
     prop_oneof![
         any::<bool>().prop_map(ClaimNote::HadHolder),
+        any::<bool>().prop_map(ClaimNote::IsNamed),
         Just(ClaimNote::RenamingWorkload(workload)),
         policy().prop_map(ClaimNote::Policy),
         Just(ClaimNote::Ending),

@@ -1,0 +1,257 @@
+//! Addresses that pod templates name before any pod has started: one replica with all its actors.
+
+use super::cluster::{Cluster, run};
+use super::samples::*;
+use crate::backend::Backend;
+use crate::named_addresses::Holder;
+use berth_domain::Ledger;
+use berth_domain::command::{Command, DeleteClaim, Note, NoteVSwitch, SetPodNetworking};
+use berth_domain::id::*;
+use berth_domain::row::{AllocationType, Claim, PodNetworkingSpec, PodSelector, Policy, Quota};
+use berth_proto::v1::{self, facts_report::Report};
+use berthd_allocator::claims::named::{Obstacle, unheld};
+use berthd_allocator::sessions::Times;
+use berthd_facts::Session;
+use berthd_replica::request::Allocate;
+use std::sync::Arc;
+
+const ADDRESS: &str = "berth.io/address";
+const POLICY: &str = "berth.io/static-address";
+
+/// A leader with the vSwitch 10.0.0.0/16, the node n1, and an operator that the test plays.
+struct Site {
+    cluster: Cluster,
+    backend: Backend,
+    operator: Session,
+    version: u64,
+}
+
+fn owned<T: FromIterator<(String, String)>>(annotations: &[(&str, &str)]) -> T {
+    let pairs = annotations.iter();
+    pairs
+        .map(|(name, value)| (name.to_string(), value.to_string()))
+        .collect()
+}
+
+impl Site {
+    async fn new() -> Self {
+        let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
+        let (_, backend) = cluster.leader().await;
+        furnish(&backend, "10.0.0.0/16", 600_000, &["n1"]).await;
+        let begin = v1::FactsBegin {
+            cluster: "one".into(),
+            source: "test".into(),
+            epoch: 1,
+            ..Default::default()
+        };
+        let operator = backend.reads.facts().begin(&begin).expect("begun");
+        let mut site = Self {
+            cluster,
+            backend,
+            operator,
+            version: 0,
+        };
+        site.report(Report::Synced(v1::FactsSynced {}));
+        site
+    }
+
+    fn report(&mut self, report: Report) {
+        self.version += 1;
+        let report = v1::FactsReport {
+            version: self.version,
+            report: Some(report),
+        };
+        self.operator.report(report).expect("taken");
+    }
+
+    /// Reports a workload with one replica, and lets the leader hold what it names.
+    async fn template(&mut self, namespace: &str, name: &str, annotations: &[(&str, &str)]) {
+        self.report(Report::Workload(v1::WorkloadFact {
+            namespace: namespace.into(),
+            name: name.into(),
+            replicas: 1,
+            pod_annotations: owned(annotations),
+            ..Default::default()
+        }));
+        self.hold().await;
+    }
+
+    async fn hold(&self) {
+        let held = Holder::default().hold_all(&self.backend).await;
+        held.expect("the leader answers");
+    }
+
+    /// Reports a pod in the namespace web, and returns its ADD.
+    fn pod(&mut self, name: &str, owner: &str, annotations: &[(&str, &str)]) -> Allocate {
+        self.report(Report::Pod(v1::PodFact {
+            namespace: "web".into(),
+            name: name.into(),
+            uid: format!("uid-{name}"),
+            owner: owner.into(),
+            annotations: owned(annotations),
+            ..Default::default()
+        }));
+        Allocate {
+            annotations: Some(owned(annotations)),
+            ..add(name, "n1")
+        }
+    }
+
+    async fn ledger(&self) -> Ledger {
+        let ledger = self.backend.reads.read(Ledger::clone).await;
+        ledger.expect("read")
+    }
+
+    async fn claim(&self, address: &str) -> Option<Arc<Claim>> {
+        self.ledger().await.claim_with(ip(address)).cloned()
+    }
+
+    /// Returns each address that cannot be held, with the reason.
+    async fn obstacles(&self) -> Vec<(String, Obstacle)> {
+        let ledger = self.ledger().await;
+        let facts = self.backend.reads.facts();
+        let namespaces = facts.namers();
+        let all = namespaces
+            .iter()
+            .flat_map(|namespace| unheld(&ledger, facts, namespace, false));
+        all.filter_map(|unheld| Some((unheld.addresses[0].to_string(), unheld.obstacle?)))
+            .collect()
+    }
+
+    async fn assert_obstacle(&self, address: &str, part: &str) {
+        let all = self.obstacles().await;
+        let found = all.iter().find(|(at, _)| at == address);
+        assert!(format!("{found:?}").contains(part), "{address}: {all:?}");
+        assert_eq!(self.claim(address).await, None);
+    }
+}
+
+/// Promise: a list is held before its pods exist, and each pod gets the claim that it would have created itself.
+#[test]
+fn the_first_pod_shapes_the_claim() {
+    run(async {
+        for (policy, claim, expected) in [
+            ("keep", "key=address-10.0.0.21", Policy::Never),
+            ("scale-down", "db-1", Policy::OnScaleDown),
+        ] {
+            let mut site = Site::new().await;
+            let annotations = [(ADDRESS, "10.0.0.20-22"), (POLICY, policy)];
+            site.template("web", "StatefulSet/db", &annotations).await;
+            let mut thief = site.pod("thief", "", &[]);
+            thief.requested = vec![ip("10.0.0.22")];
+            failure(site.backend.admission.allocate(thief).await);
+
+            let pod = site.pod("db-1", "StatefulSet/db", &annotations);
+            assert_eq!(
+                address(&allocate(&site.backend, pod).await),
+                ip("10.0.0.21")
+            );
+            let row = site.claim("10.0.0.21").await.expect("claimed");
+            assert_eq!(row.name.identity.to_string(), claim);
+            assert_eq!(row.policy, expected);
+            assert_eq!(site.ledger().await.claims_len(), 3);
+            site.cluster.shutdown().await;
+        }
+    });
+}
+
+/// Promise: an address is held although it is warm on a node, or although its claim has just ended with its pod.
+#[test]
+fn warm_and_released_addresses_are_held() {
+    run(async {
+        let mut site = Site::new().await;
+        done(&site.backend, register_node("n2", 4)).await;
+        let warm = loop {
+            let ledger = site.ledger().await;
+            let node = ledger.nodes().last().expect("n2").id;
+            if let Some((address, _)) = ledger.node_unbound_addresses(node).next() {
+                break address.to_string();
+            }
+        };
+        let annotations = [(ADDRESS, warm.as_str()), (POLICY, "delete")];
+        site.template("web", "Deployment/gate", &annotations).await;
+        assert!(site.claim(&warm).await.is_some());
+
+        let pod = site.pod("gate-a", "Deployment/gate", &annotations);
+        allocate(&site.backend, pod).await;
+        release(&site.backend, del("gate-a", "n1")).await;
+        let delete = DeleteClaim {
+            claim: site.claim(&warm).await.expect("the pod's own").id,
+            override_holder: false,
+            policy_fired: true,
+        };
+        done(&site.backend, proposal(Command::DeleteClaim(delete))).await;
+        assert_eq!(site.claim(&warm).await, None);
+        site.hold().await;
+        assert!(site.claim(&warm).await.expect("held").is_provisional());
+        site.cluster.shutdown().await;
+    });
+}
+
+/// Promise: a template gets no more than its namespace may have, takes nothing from others, and each refusal has its reason.
+#[test]
+fn a_template_stays_within_its_rights() {
+    run(async {
+        let mut site = Site::new().await;
+        let namespace = |name| Namespace::new(name).expect("a name");
+        let quota = Quota {
+            cluster: ClusterName::new("one").expect("a name"),
+            namespace: namespace("small"),
+            addresses: None,
+            static_addresses: Some(2),
+        };
+        done(&site.backend, proposal(Command::SetQuota(quota))).await;
+        site.template("small", "StatefulSet/db", &[(ADDRESS, "10.0.0.20-22")])
+            .await;
+        site.assert_obstacle("10.0.0.22", "quota").await;
+
+        let first = site.claim("10.0.0.21").await.expect("held");
+        site.template("rival", "CronJob/a", &[(ADDRESS, "10.0.0.21")])
+            .await;
+        assert_eq!(site.claim("10.0.0.21").await, Some(first));
+        assert!(format!("{:?}", site.obstacles().await).contains("another namespace"));
+
+        site.template("web", "DaemonSet/typo", &[(ADDRESS, "10.9.0.1")])
+            .await;
+        site.assert_obstacle("10.9.0.1", "outside").await;
+        let mut ordinary = site.pod("ordinary", "", &[]);
+        ordinary.requested = vec![ip("10.0.0.40")];
+        allocate(&site.backend, ordinary).await;
+        site.template("web", "Rollout/late", &[(ADDRESS, "10.0.0.40")])
+            .await;
+        site.assert_obstacle("10.0.0.40", "DynamicPod").await;
+
+        let huge = [(ADDRESS, "10.0.1.0-10.255.0.0")];
+        site.template("web", "StatefulSet/huge", &huge).await;
+        assert!(site.claim("10.0.1.255").await.is_some());
+        site.assert_obstacle("10.0.2.0", "first 256").await;
+        let revision = site.ledger().await.revision();
+        site.hold().await;
+        assert_eq!(site.ledger().await.revision(), revision);
+
+        let restriction = NoteVSwitch {
+            name: VSwitchName::new("a").expect("a name"),
+            note: Note::Namespaces(vec![namespace("small"), namespace("web")]),
+        };
+        done(&site.backend, proposal(Command::NoteVSwitch(restriction))).await;
+        site.template("rival", "CronJob/a", &[(ADDRESS, "10.0.0.50")])
+            .await;
+        site.assert_obstacle("10.0.0.50", "rival").await;
+        let rule = SetPodNetworking {
+            name: PodNetworkingName::new("elastic").expect("a name"),
+            spec: PodNetworkingSpec {
+                selector: PodSelector {
+                    match_all: true,
+                    ..Default::default()
+                },
+                allocation: AllocationType::ElasticOnly,
+                ..Default::default()
+            },
+        };
+        done(&site.backend, proposal(Command::SetPodNetworking(rule))).await;
+        site.template("web", "Job/ruled", &[(ADDRESS, "10.0.0.60")])
+            .await;
+        site.assert_obstacle("10.0.0.60", "PodNetworking").await;
+        site.cluster.shutdown().await;
+    });
+}
