@@ -163,6 +163,7 @@ fn is_choice(command: &Command) -> bool {
         | Command::BeginJob(_)
         | Command::CreateClaim(_)
         | Command::CreateClaimForAdd(_)
+        | Command::CreateProvisionalClaim(_)
         | Command::MoveClaim(_)
         | Command::SetClaimTemplate(_)
         | Command::SetEgress(_) => true,

@@ -4,6 +4,7 @@
 //! This code does no I/O. It reads the ledger, and the Kubernetes state that the operator reports.
 //! It returns commands for the ledger, or warnings for the administrator.
 
+pub mod awaited;
 mod expiry;
 pub mod named;
 mod notes;

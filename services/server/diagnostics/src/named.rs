@@ -50,7 +50,7 @@ fn finding(ledger: &Ledger, unheld: &Unheld) -> Option<Finding> {
                 return None;
             }
             format!(
-                "another pod has it, and keeps it until it ends (`berthctl whohas {address}` names it); delete that pod, or name another address"
+                "another pod has it until that pod ends (`berthctl whohas {address}` names it); delete that pod, or name another address"
             )
         }
     };

@@ -1,17 +1,20 @@
 //! Creates provisional claims for the addresses that pods and pod templates name, so that no other
-//! pod gets them before their own pod starts. This runs on the leader.
+//! pod gets them before their own pod starts. An address that is not available yet is earmarked
+//! instead, also for an IPClaim. This runs on the leader.
 //!
 //! [`berthd_allocator::claims::named`] finds those addresses. The claims are proposed through the
 //! admission gate, which takes a warm address back from its node.
 
 use crate::backend::Backend;
 use berth_domain::Ledger;
-use berth_domain::command::Command;
+use berth_domain::command::{AwaitAddress, Command};
 use berth_domain::id::{ClaimName, ClusterName};
-use berthd_allocator::claims::named::{Unheld, provisional_claim, unheld};
+use berthd_allocator::claims::awaited;
+use berthd_allocator::claims::named::{Obstacle, Unheld, provisional_claim, unheld};
 use berthd_replica::failure::Failure;
 use berthd_replica::versions::server_proposal;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -20,8 +23,12 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 /// How often all named addresses are compared with the ledger, which may have changed too.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
 /// The pause before a claim that the ledger has refused is proposed again.
-const RETRY_AFTER: Duration = Duration::from_secs(4);
-const REASON: &str = "a pod or a pod template names the address";
+const RETRY_CLAIM_AFTER: Duration = Duration::from_secs(4);
+/// The pause before an earmark that the ledger has refused, usually for a quota, is proposed again.
+const RETRY_EARMARK_AFTER: Duration = Duration::from_secs(30);
+const NAMED: &str = "a pod or a pod template names the address";
+const AWAITED: &str = "a pod, a pod template or an IPClaim waits for the address";
+const UNNAMED: &str = "nothing waits for the address any more";
 
 /// Holds the named addresses while this replica is the leader. Never returns.
 pub async fn supervise(backend: Backend) {
@@ -55,50 +62,94 @@ pub fn clusters_honouring_peers(backend: &Backend) -> BTreeSet<ClusterName> {
 #[derive(Default)]
 pub(crate) struct Holder {
     /// The claims that the ledger has refused, each with the time of its next attempt.
-    retry_at: BTreeMap<ClaimName, Instant>,
+    retry_claim_at: BTreeMap<ClaimName, Instant>,
+    /// The earmarks that the ledger has refused, each with the time of its next attempt.
+    retry_earmark_at: BTreeMap<(ClaimName, IpAddr), Instant>,
 }
 
 impl Holder {
-    /// Tries once to create a claim for each named address that has none.
+    /// Tries once to create a claim for each named address that has none, and earmarks the
+    /// addresses that are not available yet.
     pub(crate) async fn hold_all(&mut self, backend: &Backend) -> Result<(), Failure> {
+        self.retry_claim_at.retain(|_, at| Instant::now() < *at);
+        self.retry_earmark_at.retain(|_, at| Instant::now() < *at);
         let facts = backend.reads.facts();
         let namespaces = facts.namers();
-        if namespaces.is_empty() {
-            return Ok(());
-        }
-        self.retry_at.retain(|_, at| Instant::now() < *at);
         let honouring = clusters_honouring_peers(backend);
         let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
+        let mut available = Vec::new();
+        let mut waiting = Vec::new();
         for namespace in &namespaces {
             let honours_peers = honouring.contains(&namespace.cluster);
             for unheld in unheld(&ledger, facts, namespace, honours_peers) {
-                if unheld.obstacle.is_none() && !self.retry_at.contains_key(&unheld.name) {
-                    self.hold(backend, unheld).await?;
+                match unheld.obstacle {
+                    None => available.push(unheld),
+                    Some(Obstacle::DynamicPod(_)) => waiting.push(unheld),
+                    Some(Obstacle::Other(_)) => {}
                 }
             }
             tokio::task::yield_now().await;
         }
+        // Create the claims first. A namespace that has just released an address must get it back
+        // before another namespace can earmark it.
+        for unheld in available {
+            if !self.create_claim(backend, &unheld).await? {
+                waiting.push(unheld);
+            }
+        }
+        let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
+        let of_templates = waiting
+            .iter()
+            .flat_map(|unheld| awaited::earmarks(&ledger, &unheld.name, &unheld.addresses));
+        let mut commands = awaited::due(&ledger, facts);
+        commands.extend(of_templates);
+        drop(ledger);
+        for command in commands {
+            self.change_earmark(backend, command).await?;
+        }
         Ok(())
     }
 
-    async fn hold(&mut self, backend: &Backend, unheld: Unheld) -> Result<(), Failure> {
-        let name = unheld.name.clone();
+    /// Returns true if the claim was created.
+    async fn create_claim(&mut self, backend: &Backend, unheld: &Unheld) -> Result<bool, Failure> {
+        if self.retry_claim_at.contains_key(&unheld.name) {
+            return Ok(false);
+        }
         // Read the ledger again, because the previous claim may have taken the next free address of
         // the other IP family.
-        let query =
-            move |ledger: &Ledger| provisional_claim(ledger, &unheld.name, &unheld.addresses);
+        let name = unheld.name.clone();
+        let addresses = unheld.addresses.clone();
+        let query = move |ledger: &Ledger| provisional_claim(ledger, &name, &addresses);
         let Ok(claim) = backend.reads.read(query).await? else {
-            return Ok(());
+            return Ok(false);
         };
-        let proposal = server_proposal(REASON, Command::CreateProvisionalClaim(claim));
-        match backend.admission.propose(proposal).await {
-            Ok(answer) if answer.result.is_err() => {
-                self.retry_at.insert(name, Instant::now() + RETRY_AFTER);
-            }
-            Ok(_) => {}
+        let proposal = server_proposal(NAMED, Command::CreateProvisionalClaim(claim));
+        let answer = match backend.admission.propose(proposal).await {
             // An agent has been asked to return the address. That must not delay the other claims.
-            Err(Failure::Unavailable { .. }) => {}
-            Err(failure) => return Err(failure),
+            Err(Failure::Unavailable { .. }) => return Ok(false),
+            answer => answer?,
+        };
+        if answer.result.is_err() {
+            let retry_at = Instant::now() + RETRY_CLAIM_AFTER;
+            self.retry_claim_at.insert(unheld.name.clone(), retry_at);
+        }
+        Ok(answer.result.is_ok())
+    }
+
+    async fn change_earmark(
+        &mut self,
+        backend: &Backend,
+        command: AwaitAddress,
+    ) -> Result<(), Failure> {
+        let key = (command.claim.clone(), command.address);
+        if self.retry_earmark_at.contains_key(&key) {
+            return Ok(());
+        }
+        let reason = if command.is_awaited { AWAITED } else { UNNAMED };
+        let proposal = server_proposal(reason, Command::AwaitAddress(command));
+        if backend.admission.propose(proposal).await?.result.is_err() {
+            let retry_at = Instant::now() + RETRY_EARMARK_AFTER;
+            self.retry_earmark_at.insert(key, retry_at);
         }
         Ok(())
     }

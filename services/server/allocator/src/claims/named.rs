@@ -2,6 +2,7 @@
 //! holds. The leader creates provisional claims for them, and `check` reports those that it cannot
 //! hold.
 
+use super::awaited::awaited_by;
 use crate::request::{Pod, static_forbidden_message};
 use crate::{out_of_range, release_policy};
 use berth_domain::Ledger;
@@ -40,7 +41,7 @@ pub struct Unheld {
 /// so they name no other namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// A pod has this address as a dynamic one. It can be held once that pod has ended.
+    /// A pod has this address as a dynamic one. The address is earmarked until that pod has ended.
     DynamicPod(IpAddr),
     /// Any other reason. The message includes the remedy.
     Other(String),
@@ -192,7 +193,9 @@ impl Search<'_> {
                 identity: ClaimIdentity::Key(key),
             };
             let mut claims = addresses.iter().flat_map(|at| self.ledger.claim_with(*at));
+            let mut waiting = addresses.iter().flat_map(|at| awaited_by(self.ledger, *at));
             if claims.any(|claim| claim.name.is_in_namespace_of(&name))
+                || waiting.any(|other| *other != name && other.is_in_namespace_of(&name))
                 || addresses.iter().any(|at| self.seen.contains(at))
             {
                 continue;
@@ -250,9 +253,19 @@ impl Search<'_> {
                     "a claim of another namespace has it ({whohas}); name another address, or have that claim deleted"
                 ));
             }
+            if awaited_by(ledger, address).is_some_and(|waiting| waiting != name) {
+                return other(format!(
+                    "a claim of another namespace waits for it ({whohas}); name another address"
+                ));
+            }
             match ledger.address_state(address) {
                 Some(AddressState::Bound { .. }) => return Some(Obstacle::DynamicPod(address)),
-                Some(AddressState::Cooling { .. }) => {}
+                // The address will be available soon.
+                Some(
+                    AddressState::Cooling { .. }
+                    | AddressState::Reserved { .. }
+                    | AddressState::Releasing { .. },
+                ) => return None,
                 // A pod of another IP address manager may have the address. A claim would prevent
                 // the import of that pod.
                 _ if vswitch.is_some()

@@ -50,6 +50,11 @@ struct LastHolder {
     claim: Option<Arc<Claim>>,
 }
 
+/// Returns true if the claim's key is derived from the address in a pod's annotation.
+fn is_of_address(name: &ClaimName) -> bool {
+    matches!(&name.identity, ClaimIdentity::Key(key) if key.address().is_some())
+}
+
 impl Requester {
     fn has_earmark(&self, earmark: &Earmark) -> bool {
         match self {
@@ -74,7 +79,6 @@ impl Requester {
                 // Let a named claim in the same namespace take over that address, because the pod
                 // will use the named claim from now on. A claim for an annotation's address also
                 // succeeds any other claim, such as one that has ended with its pod.
-                let is_of_address = |name: &ClaimName| matches!(&name.identity, ClaimIdentity::Key(key) if key.address().is_some());
                 let is_successor = claim.is_some_and(|last| {
                     last.is_in_namespace_of(name)
                         && matches!(name.identity, ClaimIdentity::Key(_))

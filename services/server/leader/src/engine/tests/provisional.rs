@@ -5,7 +5,7 @@ use super::samples::*;
 use crate::backend::Backend;
 use crate::named_addresses::Holder;
 use berth_domain::Ledger;
-use berth_domain::command::{Command, DeleteClaim, Note, NoteVSwitch, SetPodNetworking};
+use berth_domain::command::{Command, DeleteClaim, Expire, Note, NoteVSwitch, SetPodNetworking};
 use berth_domain::id::*;
 use berth_domain::row::{AllocationType, Claim, PodNetworkingSpec, PodSelector, Policy, Quota};
 use berth_proto::v1::{self, facts_report::Report};
@@ -35,9 +35,13 @@ fn owned<T: FromIterator<(String, String)>>(annotations: &[(&str, &str)]) -> T {
 
 impl Site {
     async fn new() -> Self {
+        Self::with_cooling(600_000).await
+    }
+
+    async fn with_cooling(cooling_ms: u64) -> Self {
         let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
         let (_, backend) = cluster.leader().await;
-        furnish(&backend, "10.0.0.0/16", 600_000, &["n1"]).await;
+        furnish(&backend, "10.0.0.0/16", cooling_ms, &["n1"]).await;
         let begin = v1::FactsBegin {
             cluster: "one".into(),
             source: "test".into(),
@@ -253,5 +257,58 @@ fn a_template_stays_within_its_rights() {
             .await;
         site.assert_obstacle("10.0.0.60", "PodNetworking").await;
         site.cluster.shutdown().await;
+    });
+}
+
+/// Promise: an address that a template or an IPClaim names while another pod has it goes to no ordinary pod afterwards. Control: it does once the name is withdrawn.
+#[test]
+fn a_busy_address_goes_to_its_namer() {
+    run(async {
+        const BUSY: &str = "10.0.0.40";
+        for (is_object, is_withdrawn) in
+            [(false, false), (false, true), (true, false), (true, true)]
+        {
+            let mut site = Site::with_cooling(0).await;
+            let request = |site: &mut Site, name| Allocate {
+                requested: vec![ip(BUSY)],
+                ..site.pod(name, "", &[])
+            };
+            let first = request(&mut site, "first");
+            allocate(&site.backend, first).await;
+            let mut namer = v1::WorkloadFact {
+                namespace: "shop".into(),
+                ..Default::default()
+            };
+            if is_object {
+                namer.name = "IPClaim/db-0".into();
+                namer.declared = Some(v1::DeclaredFact {
+                    state: v1::DeclaredState::Refused.into(),
+                    claim: "db-0".into(),
+                    addresses: vec![BUSY.into()],
+                    ..Default::default()
+                });
+            } else {
+                namer.name = "CronJob/export".into();
+                namer.pod_annotations = owned(&[(ADDRESS, BUSY)]);
+            }
+            site.report(Report::Workload(namer.clone()));
+            site.hold().await;
+            namer.gone = is_withdrawn;
+            site.report(Report::Workload(namer));
+            site.hold().await;
+
+            release(&site.backend, del("first", "n1")).await;
+            let expire = Command::Expire(Expire { limit: 8 });
+            done(&site.backend, proposal(expire)).await;
+            let second = request(&mut site, "second");
+            let answer = site.backend.admission.allocate(second).await;
+            assert_eq!(answer.is_ok(), is_withdrawn, "{is_object}: {answer:?}");
+            site.hold().await;
+            assert_eq!(
+                site.claim(BUSY).await.is_some(),
+                !is_object && !is_withdrawn
+            );
+            site.cluster.shutdown().await;
+        }
     });
 }
