@@ -1,4 +1,4 @@
-//! Old rules for ADDs, and for addresses that no pod has.
+//! Old rules for ADDs, for the vSwitches that they use, and for addresses that no pod has.
 
 use super::*;
 
@@ -168,5 +168,19 @@ fn a_repair_knows_mapped_addresses() {
         world.bind(world.add("a", ADDRESS));
         let address = ip("::ffff:10.0.0.9");
         accepts(&mut world, Command::Repair(Repair::FreeAddress { address }))
+    });
+}
+
+/// Promise: from version 11 on, a new announced vSwitch stores that it is only for pods that
+/// request it.
+#[test]
+fn an_announced_vswitch_turns_auto_assign_off() {
+    changed_in(V11, [None, Some(false)], |version| {
+        let mut world = World::at(version);
+        let office = world.vswitch(CreateVSwitch {
+            outside: announced(Announce::Link),
+            ..create_vswitch("office", subnet("10.1.0.0/28", None), None)
+        });
+        world.ledger.vswitch(office).expect("there").auto_assign()
     });
 }

@@ -53,6 +53,16 @@ fn a_snapshot_has_the_format_of_its_version() {
     assert_eq!(formats, [1, 2, 3, 4, 5, 6, STATE_VERSION]);
 }
 
+/// Promise: from version 2 on, a snapshot has a record with the cluster version.
+#[test]
+fn a_snapshot_states_its_version() {
+    changed_in(V2, [false, true], |version| {
+        let world = World::at(version);
+        let mut records = world.ledger.records();
+        records.any(|record| matches!(record, Record::Cluster(_)))
+    });
+}
+
 /// Promise: from version 6 on, a snapshot splits a vSwitch that has many reservations.
 #[test]
 fn a_large_vswitch_is_split() {
