@@ -26,7 +26,8 @@ pub use error::Error;
 
 // These parts do no I/O. They are exported so that the deterministic simulation can run them.
 pub use known::KnownObjects;
-pub use objects::{NetworkPolicy, Object, Pod};
+pub use objects::{CronJob, DaemonSet, Deployment, Job, Rollout, StatefulSet};
+pub use objects::{Namespace, NetworkPolicy, Node, Object, Pod};
 
 mod blocking_webhooks;
 mod cache;

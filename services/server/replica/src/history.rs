@@ -34,6 +34,8 @@ pub use posting::vswitch_of;
 pub(crate) use progress::HistoryPosition;
 pub use progress::{BACKLOG_MAX, Progress};
 pub use pruned::CurrentState;
+#[cfg(feature = "planted")]
+pub use reader::Chains;
 pub use reader::{Page, Query, Reader, Subject};
 pub use reader::{blocking, unreadable};
 pub use retention::Retention;

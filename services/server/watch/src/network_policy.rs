@@ -76,7 +76,16 @@ impl NetworkPolicies {
         reads: Reads,
         applied: broadcast::Sender<Applied>,
     ) -> io::Result<(Self, JoinHandle<()>)> {
-        let shared = Arc::new(Shared {
+        let policies = Self::without_feed(reads)?;
+        let feed = feed::run(Arc::clone(&policies.0), applied);
+        let feed = policies.runtime().spawn(feed);
+        Ok((policies, feed))
+    }
+
+    /// Creates the service without the task that follows the ledger. The simulator needs this,
+    /// because a task on another thread would make its runs differ.
+    pub fn without_feed(reads: Reads) -> io::Result<Self> {
+        Ok(Self(Arc::new(Shared {
             reads,
             hub: Mutex::default(),
             nodes: Mutex::default(),
@@ -84,12 +93,7 @@ impl NetworkPolicies {
             reuses: Mutex::default(),
             wake: Arc::default(),
             thread: Thread::start("policies")?,
-        });
-        let feed = shared
-            .thread
-            .runtime
-            .spawn(feed::run(Arc::clone(&shared), applied));
-        Ok((Self(shared), feed))
+        })))
     }
 
     /// Returns the runtime on which the nodes' NetworkPolicy calls must run.

@@ -89,6 +89,15 @@ pub struct Reader {
     pub(super) last_without_filter_tags: Arc<OnceLock<u64>>,
     pub(super) timeline: Arc<Mutex<Timeline>>,
     pub(super) removed_nodes: Arc<Mutex<BTreeMap<NodeId, NodeName>>>,
+    /// If set, replaces the store as the source of running hashes.
+    #[cfg(feature = "planted")]
+    chains: Option<Arc<dyn Chains>>,
+}
+
+/// A source of the history's running hashes other than the store.
+#[cfg(feature = "planted")]
+pub trait Chains: std::fmt::Debug + Send + Sync {
+    fn chain_at(&self, revision: Revision) -> Option<Chain>;
 }
 
 // === impl Query ===
@@ -138,7 +147,17 @@ impl Reader {
             last_without_filter_tags: Arc::default(),
             timeline: Arc::default(),
             removed_nodes: Arc::default(),
+            #[cfg(feature = "planted")]
+            chains: None,
         }
+    }
+
+    /// Makes [`Self::chain_at`] ask `chains` instead of the store. The simulator needs this, because
+    /// its histories are not on a disk.
+    #[cfg(feature = "planted")]
+    pub fn with_chains(mut self, chains: Arc<dyn Chains>) -> Self {
+        self.chains = Some(chains);
+        self
     }
 
     /// Returns the revision up to which this replica's history is durable.
@@ -182,6 +201,10 @@ impl Reader {
     /// Returns the history's running hash at `revision`. Returns `None` if that revision has been
     /// deleted, has not been fetched yet, or was never used.
     pub async fn chain_at(&self, revision: Revision) -> Result<Option<Chain>, Failure> {
+        #[cfg(feature = "planted")]
+        if let Some(chains) = &self.chains {
+            return Ok(chains.chain_at(revision));
+        }
         let store = self.store.clone();
         blocking(move || {
             let record = store.record(revision.0).map_err(unreadable)?;
