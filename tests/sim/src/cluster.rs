@@ -3,6 +3,7 @@
 mod disaster;
 mod load;
 mod nodes;
+mod outside;
 mod script;
 mod time;
 
@@ -16,7 +17,7 @@ use crate::dataplane::Dataplane;
 use crate::desk::Desk;
 use crate::facts::Source;
 use crate::fleet::{Fleet, Purpose, Stage};
-use crate::history::Shelf;
+use crate::history::{Committed, Shelf};
 use crate::oracle::Oracle;
 use crate::panics;
 use crate::plan::Plan;
@@ -55,6 +56,8 @@ pub struct Cluster {
     plan: Plan,
     random: Random,
     store: HistoryReader,
+    /// The history that the servers would read from `store`.
+    pub committed: Arc<Committed>,
     shelves: BTreeMap<u64, Shelf>,
     walls: BTreeMap<u64, Arc<AtomicU64>>,
     now: u64,
@@ -128,6 +131,7 @@ impl Cluster {
             runtime,
             random: Random::new(seed ^ 0x666c_6565_7421),
             store,
+            committed: Arc::default(),
             shelves: BTreeMap::new(),
             walls: BTreeMap::new(),
             now: 0,
@@ -250,6 +254,7 @@ impl Cluster {
             runtime: &self.runtime,
             plan: &self.plan,
             store: &self.store,
+            committed: &self.committed,
             wall,
             cluster: &self.cluster,
         };
@@ -295,8 +300,10 @@ impl Cluster {
         if moment.is_calm && !self.is_healed {
             self.heal();
         }
-        self.callers(moment)?;
-        self.packets(moment)?;
+        if self.plan.static_addresses.is_none() {
+            self.callers(moment)?;
+            self.packets(moment)?;
+        }
         self.audit(moment)?;
         self.arrivals(moment)?;
         self.beside(moment)?;
@@ -358,6 +365,7 @@ impl Cluster {
         }
         let is_news = self.oracle.applied(index, &effect.groups, &self.fleet)?;
         if is_news {
+            self.committed.record(&effect.groups);
             self.dataplane.groups.extend(effect.groups.iter().cloned());
         }
         match self.entries.get(&index).filter(|_| is_news) {
@@ -368,6 +376,11 @@ impl Cluster {
 
     /// A replica's whole state, after every turn that applied something.
     pub(crate) fn check(&mut self, machine: &LedgerMachine) -> Result<(), Violation> {
+        // These checks are slow, so the many short runs with static addresses take a sample.
+        let is_sampled = machine.ledger().revision().0.is_multiple_of(16);
+        if self.plan.static_addresses.is_some() && !is_sampled {
+            return Ok(());
+        }
         self.oracle.state(machine.ledger())
     }
 }

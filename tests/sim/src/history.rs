@@ -5,10 +5,14 @@ use crate::world::Violation;
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::Revision;
 use berth_testkit_core::random::Random;
-use berthd_replica::history::{Feeder, Message, Progress};
+use berthd_replica::history::{Chains, Feeder, Message, Progress};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The committed event groups, which stand in for the content of every member's history.
+#[derive(Debug, Default)]
+pub struct Committed(Mutex<BTreeMap<Revision, EventGroup>>);
 
 /// What survives a crash.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +34,30 @@ pub struct History {
     pending: VecDeque<(u64, Arc<[EventGroup]>)>,
     commit_at: Option<u64>,
     next_revision: u64,
+}
+
+// === impl Committed ===
+
+impl Committed {
+    pub fn record(&self, groups: &[EventGroup]) {
+        let by_revision = groups.iter().map(|group| (group.revision, group.clone()));
+        self.groups().extend(by_revision);
+    }
+
+    /// Drops the revisions that the members have lost with their disks.
+    pub fn forget_after(&self, last: Revision) {
+        self.groups().retain(|revision, _| *revision <= last);
+    }
+
+    pub fn groups(&self) -> MutexGuard<'_, BTreeMap<Revision, EventGroup>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Chains for Committed {
+    fn chain_at(&self, revision: Revision) -> Option<Chain> {
+        self.groups().get(&revision).map(|group| group.chain)
+    }
 }
 
 // === impl Shelf ===

@@ -9,6 +9,8 @@ pub mod run;
 
 pub mod script;
 
+pub mod static_addresses;
+
 pub mod swarm;
 
 pub mod planted;

@@ -2,8 +2,9 @@
 
 use berth_sim::plan::Plan;
 use berth_sim::run::Ground;
+use berth_sim::static_addresses::{self, Declaration, Fault};
 use berth_sim::swarm;
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -36,6 +37,15 @@ struct Arguments {
     /// Nothing goes wrong
     #[arg(long)]
     calm: bool,
+    /// Run the seeds in which workloads declare static addresses, and must have them at every start
+    #[arg(long, conflicts_with_all = ["calm", "moments"])]
+    static_addresses: bool,
+    /// With --static-addresses: inject exactly these faults, instead of a mix that the seed draws
+    #[arg(long, requires = "static_addresses", value_delimiter = ',')]
+    faults: Vec<Fault>,
+    /// With --static-addresses: workloads declare their addresses only in these ways
+    #[arg(long, requires = "static_addresses", value_delimiter = ',')]
+    declarations: Vec<Declaration>,
 }
 
 fn main() -> ExitCode {
@@ -59,6 +69,10 @@ fn main() -> ExitCode {
 }
 
 fn plan(arguments: &Arguments, seed: u64) -> Plan {
+    if arguments.static_addresses {
+        let plan = static_addresses::Plan::drawn(seed, &arguments.faults, &arguments.declarations);
+        return plan.into();
+    }
     let mut plan = if arguments.calm {
         Plan::calm(3)
     } else {
@@ -66,6 +80,23 @@ fn plan(arguments: &Arguments, seed: u64) -> Plan {
     };
     plan.moments = arguments.moments;
     plan
+}
+
+/// Returns the flags that give a seed the same plan again.
+fn plan_flags(arguments: &Arguments) -> String {
+    if !arguments.static_addresses {
+        return format!("--moments {}", arguments.moments);
+    }
+    let faults = list_flag("faults", &arguments.faults);
+    let declarations = list_flag("declarations", &arguments.declarations);
+    format!("--static-addresses{faults}{declarations}")
+}
+
+fn list_flag(flag: &str, values: &[impl ValueEnum]) -> String {
+    let values = values.iter().filter_map(ValueEnum::to_possible_value);
+    values
+        .map(|value| format!(" --{flag} {}", value.get_name()))
+        .collect()
 }
 
 fn one(ground: &Ground, arguments: &Arguments, seed: u64) -> bool {
@@ -106,7 +137,7 @@ fn many(ground: &Ground, arguments: &Arguments) -> bool {
     let seeds = arguments.from..arguments.from.saturating_add(arguments.seeds);
     let bar = bar(arguments.seeds, "seeds");
     let (mut events, mut checks, mut failed, mut held) = (0, 0, 0, 0);
-    let moments = arguments.moments;
+    let flags = plan_flags(arguments);
     swarm::run(
         ground,
         seeds,
@@ -121,10 +152,7 @@ fn many(ground: &Ground, arguments: &Arguments) -> bool {
                 }
                 Err(broken) => {
                     failed += 1;
-                    let again = format!(
-                        "cargo xtask sim --seed {} --moments {moments}",
-                        outcome.seed
-                    );
+                    let again = format!("cargo xtask sim --seed {} {flags}", outcome.seed);
                     bar.suspend(|| println!("seed {}: {broken}\n    again: {again}", outcome.seed));
                 }
             }

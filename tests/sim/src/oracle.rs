@@ -241,6 +241,10 @@ impl Oracle {
     fn group(&mut self, group: &EventGroup, fleet: &Fleet) -> Result<(), Violation> {
         invariant::steps_allowed(group).map_err(rule)?;
         invariant::cooling_period_respected(group).map_err(rule)?;
+        // The remaining rules compare the history with the fleet's pods, so they need a fleet.
+        if fleet.machines.is_empty() {
+            return Ok(());
+        }
         self.effect(group)?;
         for change in &group.changes {
             match change {

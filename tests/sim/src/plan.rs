@@ -1,5 +1,6 @@
 //! What goes wrong in a run, how often, and how large everything is: drawn from the seed, each strength anew.
 
+use crate::static_addresses;
 use crate::world::plan as replicas;
 use berth_cloud_sim::{Chances, FaultPlan};
 use berth_domain::row::Room;
@@ -46,6 +47,8 @@ pub struct Plan {
     pub has_foreign_container: bool,
     /// The administrator changes an annex that no pod uses, and sends commands of every kind to copies of the ledger.
     pub sends_every_command: bool,
+    /// If set, the run has Kubernetes workloads with static addresses in place of the fleet.
+    pub static_addresses: Option<static_addresses::Plan>,
 }
 
 /// Small machines, which a few pods fill.
@@ -225,6 +228,7 @@ impl Plan {
             has_overlay: false,
             has_foreign_container: false,
             sends_every_command: false,
+            static_addresses: None,
         }
     }
 

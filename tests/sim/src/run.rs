@@ -4,6 +4,7 @@ use crate::cloud;
 use crate::cluster::{Backup, Cluster};
 use crate::plan::{Comeback, Disaster, Plan};
 use crate::rebuild;
+use crate::static_addresses;
 use crate::world::Violation;
 use crate::world::World;
 use berth_domain::Ledger;
@@ -79,6 +80,9 @@ impl Ground {
             moment: 0,
         };
         let mut world = World::new(seed, plan.replicas.clone(), cluster).map_err(at_once)?;
+        if let Some(plan) = &plan.static_addresses {
+            return static_addresses::run(world, seed, plan, log);
+        }
         let mut past = Past::default();
         let mut left = plan.moments;
         let broken = |violation, past: &Past, now: u64| Broken {

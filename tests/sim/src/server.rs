@@ -2,7 +2,7 @@
 
 use crate::call::{Body, CallId, Delivery};
 use crate::guarded::{self, Header, Reply};
-use crate::history::{History, Shelf};
+use crate::history::{Committed, History, Shelf};
 use crate::plan::Plan;
 use crate::wire::Place;
 use crate::world::Begin;
@@ -12,7 +12,7 @@ use berth_domain::version::supported_versions;
 use berth_raft::driver::seat::Seat;
 use berthd_allocator::cloud::Provision;
 use berthd_leader::engine::components::{Components, Environment, Raft};
-use berthd_leader::{Backend, Disk};
+use berthd_leader::{Backend, Disk, named_addresses};
 use berthd_replica::history;
 use berthd_replica::machine::{Handle, LedgerMachine};
 use std::cell::RefCell;
@@ -64,6 +64,8 @@ pub struct Site<'a> {
     pub plan: &'a Plan,
     /// An empty store: histories are not read from it in this world.
     pub store: &'a berth_store::history::HistoryReader,
+    /// Provides the history's running hashes, which `store` lacks.
+    pub committed: &'a Arc<Committed>,
     /// The member's wall clock, ms.
     pub wall: Arc<AtomicU64>,
     pub cluster: &'a ClusterId,
@@ -137,8 +139,12 @@ impl Server {
                 session_times: site.plan.sessions.unwrap_or_default(),
             })
         };
-        let reader = history::Reader::new(site.store.clone(), progress);
+        let chains = Arc::<Committed>::clone(site.committed);
+        let reader = history::Reader::new(site.store.clone(), progress).with_chains(chains);
         let backend = components.backend(handle.clone(), reader, Disk::default());
+        if site.plan.static_addresses.is_some() {
+            local.spawn_local(named_addresses::supervise(backend.clone()));
+        }
         handle.set_durable_elsewhere(shelf.index);
         let server = Self {
             local,
@@ -164,6 +170,11 @@ impl Server {
     /// The way in.
     pub fn backend(&self) -> &Backend {
         &self.backend
+    }
+
+    /// Returns the handle of this member's replica.
+    pub fn handle(&self) -> &Handle {
+        &self.handle
     }
 
     /// Why it stopped by itself, if it did.

@@ -99,6 +99,7 @@ impl Cluster {
             comeback,
             reinstatement: None,
         });
+        self.committed.forget_after(kept.revision);
         let wall_ms = self.wall(1).load(Ordering::Relaxed);
         let recover_ledger = match comeback {
             Comeback::Rebuilt => rebuild(self.oracle.ledger(), Some(&backup.ledger), wall_ms)?,
@@ -110,6 +111,7 @@ impl Cluster {
             },
         };
         self.cluster = recover_ledger.ledger.cluster().clone();
+        self.committed.record(&recover_ledger.groups);
         self.desk.lost(self.now, recover_ledger.ledger.revision());
         if matches!(comeback, Comeback::Rebuilt | Comeback::RebuiltFromNothing) {
             self.oracle

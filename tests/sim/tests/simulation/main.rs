@@ -16,3 +16,4 @@ mod restores;
 mod seeds;
 mod sessions;
 mod slots;
+mod static_addresses;
