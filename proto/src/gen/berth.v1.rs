@@ -2723,6 +2723,9 @@ pub struct FindingFact {
     /// The cause, and what to do.
     #[prost(string, tag = "3")]
     pub message: ::prost::alloc::string::String,
+    /// Set for an admission webhook that can block Berth's start: the namespace of its pods, which must start without the operator.
+    #[prost(string, tag = "4")]
+    pub needed_namespace: ::prost::alloc::string::String,
 }
 /// What a cluster uses beside its pods' subnets. Only a source that knows the kind of network reports it.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -11415,6 +11418,14 @@ pub struct UnacknowledgeFindingRequest {
     pub finding: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DismissOperatorRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    /// The Kubernetes cluster; empty = "default".
+    #[prost(string, tag = "2")]
+    pub cluster: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListHoldersRequest {
     /// A CIDR, or a range: "10.0.3.10-20".
     #[prost(string, tag = "1")]
@@ -12040,6 +12051,20 @@ pub mod usage_client {
                     .await?,
             )
         }
+        /// Lets a cluster's pods start without the operator's reports, until the next report arrives. Refused while reports arrive.
+        pub async fn dismiss_operator(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DismissOperatorRequest>,
+        ) -> rpc::Reply<super::DeleteResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Usage/DismissOperator",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
         /// WhoHas for every address of a range that is not free, lowest first.
         pub async fn list_holders(
             &mut self,
@@ -12316,6 +12341,10 @@ pub mod usage_server {
             &self,
             request: tonic::Request<super::UnacknowledgeFindingRequest>,
         ) -> rpc::Reply<super::DeleteResponse>;
+        async fn dismiss_operator(
+            &self,
+            request: tonic::Request<super::DismissOperatorRequest>,
+        ) -> rpc::Reply<super::DeleteResponse>;
         async fn list_holders(
             &self,
             request: tonic::Request<super::ListHoldersRequest>,
@@ -12562,6 +12591,25 @@ pub mod usage_server {
                                     Ok(
                                         service
                                             .unacknowledge_finding(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/DismissOperator" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .dismiss_operator(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

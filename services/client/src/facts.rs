@@ -245,8 +245,8 @@ impl FactsSession {
         }
     }
 
-    /// Closes the stream cleanly, and waits at most `within` for that. The servers then forget the
-    /// reported objects once they have become stale.
+    /// Closes the stream cleanly, and waits at most `within` for that. The servers then expect no
+    /// further reports, unless the cluster has an operator.
     ///
     /// If the program disappears without calling this, the servers keep waiting for it to return.
     pub async fn end(mut self, within: Duration) {

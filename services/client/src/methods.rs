@@ -360,6 +360,8 @@ calls! { Usage:
     acknowledge_finding = AcknowledgeFinding(AcknowledgeFindingRequest, change) -> Acknowledgement, REPEATABLE;
     /// Ends the acknowledgement of a problem before it expires.
     unacknowledge_finding = UnacknowledgeFinding(UnacknowledgeFindingRequest, change) -> DeleteResponse, REPEATABLE;
+    /// Lets a Kubernetes cluster's pods start without the operator's reports.
+    dismiss_operator = DismissOperator(DismissOperatorRequest, change) -> DeleteResponse, REPEATABLE;
     /// Lists what currently holds each address in a range.
     list_holders = ListHolders(ListHoldersRequest) -> ListHoldersResponse, REPEATABLE;
     /// Lists which pod held which address, and during which period.

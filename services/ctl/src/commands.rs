@@ -26,6 +26,7 @@ mod login;
 mod member;
 mod node;
 mod offline;
+mod operator;
 mod plan;
 mod policy;
 mod pool;
@@ -224,6 +225,9 @@ pub enum Noun {
     /// Report nodes, pods and workloads to the servers, for a cluster without berth-operator
     #[command(subcommand)]
     Facts(facts::Command),
+    /// Stop pods from waiting for a berth-operator that cannot return
+    #[command(subcommand)]
+    Operator(operator::Command),
     /// Import addresses from a spreadsheet, or from the IPAM plugin that the running pods use
     #[command(subcommand)]
     Import(berthctl_import::Command),
@@ -290,6 +294,7 @@ impl Noun {
             Self::Uninstall(command) => command.run(session.connection()),
             Self::Version(command) => command.run(session).await,
             Self::Facts(command) => command.run(session).await,
+            Self::Operator(command) => command.run(session).await,
             Self::Import(command) => command.run(session).await,
             Self::Login(command) => command.run().await,
             Self::Identity(command) => command.run(session).await,

@@ -22,7 +22,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Manage nodes and the cloud",
-        "node session pool eni job cloud facts",
+        "node session pool eni job cloud facts operator",
     ),
     (
         "Run the servers",

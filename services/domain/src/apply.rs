@@ -58,6 +58,7 @@ mod release;
 mod remove_member;
 mod remove_node;
 mod repair;
+mod reporter;
 mod request;
 mod security_groups;
 mod session;
@@ -228,6 +229,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::SwitchSandbox(command) => migration::switch(context, command),
         Command::Acknowledge(command) => acknowledgement::set(context, command),
         Command::Unacknowledge(command) => acknowledgement::delete(context, command),
+        Command::SetReporter(row) => Ok(reporter::replace(context, &row.cluster, Some(row))),
+        Command::DeleteReporter(cluster) => Ok(reporter::replace(context, cluster, None)),
         Command::SetBgpPeer(command) => bgp_peer::set(context, command),
         Command::DeleteBgpPeer(command) => bgp_peer::delete(context, command),
         Command::SetRevoked(command) => identity::set_revoked(context, command),

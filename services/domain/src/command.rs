@@ -213,6 +213,10 @@ stored! {
         Acknowledge(command: Acknowledge) = 560 hashed 160,
         /// Deletes an acknowledgement before it expires.
         Unacknowledge(command: Unacknowledge) = 561 hashed 161,
+        /// Records who reports the state of a Kubernetes cluster.
+        SetReporter(row: std::sync::Arc<crate::row::Reporter>) = 570 hashed 157,
+        /// Records that nothing reports the state of a Kubernetes cluster any more.
+        DeleteReporter(cluster: ClusterName = 1) = 571 hashed 158,
         /// Creates a BGP peer, or replaces an existing one.
         SetBgpPeer(command: SetBgpPeer) = 480 hashed 148,
         /// Deletes a BGP peer.
@@ -661,6 +665,8 @@ pub const NAMES: &[&str] = &[
     "delete-bgp-peer",
     "acknowledge",
     "unacknowledge",
+    "set-reporter",
+    "delete-reporter",
 ];
 
 /// Converts a command name that was read from storage into its static string. Returns `None` for an
@@ -746,6 +752,8 @@ impl Command {
             Self::Lend(_) => "lend",
             Self::Acknowledge(_) => "acknowledge",
             Self::Unacknowledge(_) => "unacknowledge",
+            Self::SetReporter(_) => "set-reporter",
+            Self::DeleteReporter(_) => "delete-reporter",
             Self::SetBgpPeer(_) => "set-bgp-peer",
             Self::DeleteBgpPeer(_) => "delete-bgp-peer",
             // No event has this name, because each interface is recorded as a separate "bind".

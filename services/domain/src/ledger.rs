@@ -30,6 +30,7 @@ mod read;
 mod rebase;
 mod record;
 mod recovery;
+mod reporters;
 pub(crate) mod requests;
 mod rows_read;
 mod sessions;
@@ -86,6 +87,7 @@ pub struct Ledger {
     quotas: quotas::Quotas,
     bgp_peers: bgp_peers::BgpPeers,
     acknowledgements: acknowledgements::Acknowledgements,
+    reporters: reporters::Reporters,
     pub(crate) nodes: nodes::Nodes,
     sessions: sessions::Sessions,
     pub(crate) addresses: addresses::Addresses,
@@ -177,6 +179,7 @@ impl Ledger {
             quotas: quotas::Quotas::default(),
             bgp_peers: Arc::default(),
             acknowledgements: Arc::default(),
+            reporters: Arc::default(),
             nodes: nodes::Nodes::default(),
             sessions: sessions::Sessions::default(),
             addresses: addresses::Addresses::default(),

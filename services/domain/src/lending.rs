@@ -5,7 +5,7 @@ mod reserved;
 
 pub use reserved::{
     Pods, PodsNeedingLeader, VM_POD_PREFIX, may_belong_to, may_forbid_static, may_restrict_address,
-    may_select, pods_needing_leader,
+    may_select, names_namespaces, pods_needing_leader,
 };
 
 use crate::address::Family;

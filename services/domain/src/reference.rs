@@ -88,6 +88,7 @@ pub(crate) fn targets(row: &Record) -> Vec<Target> {
         | Record::Quota(_)
         | Record::Identity(_)
         | Record::Acknowledgement(_)
+        | Record::Reporter(_)
         | Record::BgpPeer(_) => {}
     }
     all

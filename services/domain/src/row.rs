@@ -34,6 +34,7 @@ mod provenance;
 mod provisional;
 mod quota;
 mod recovery;
+mod reporter;
 mod session;
 mod transition;
 
@@ -66,6 +67,7 @@ pub use recovery::{
     REPORTS_WITHIN_MS, Recovery, RecoveryKind, ReportedBind, Stray, StrayCause, StrayDetails,
     UNKNOWN_NODES,
 };
+pub use reporter::{Reporter, ReporterKind};
 pub use session::{ENDED_BOOTS_MAX, Fencing, Lease, Session};
 pub use transition::{
     CLAIM_TRANSITIONS, ClaimPhase, Phase, TRANSITIONS, is_claim_transition_allowed,

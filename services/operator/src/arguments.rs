@@ -30,7 +30,8 @@ Examples:
     --tls-cert operator.pem --tls-key operator-key.pem --cluster blue --listen 0.0.0.0:7403
 
 The operator exits with status 1 if it loses the Lease or cannot reach Kubernetes for a minute, and expects to be
-restarted. Berth's servers keep using its last report for two minutes.";
+restarted. Berth's servers keep using its last report for two minutes. Pods that may be static wait for its
+return, or for `berthctl operator dismiss`.";
 
 /// Report a Kubernetes cluster's nodes, pods, namespaces, workloads, NetworkPolicies and Services
 /// to Berth's servers.

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use berth_conventions::beside::Beside;
 use berth_conventions::reason::Reason;
+use berth_proto::v1::FindingFact;
 use k8s_openapi::api::admissionregistration::v1::{ServiceReference, ValidatingWebhook};
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use kube::Api;
@@ -33,8 +34,8 @@ use writes::{Installation, Labels};
 const CHECK_EVERY: Duration = Duration::from_secs(15);
 
 /// The problems found with webhooks. The key is the kind of problem and the webhook's name, and the
-/// value is the message for the user.
-type Findings = BTreeMap<(Reason, String), String>;
+/// value has the message for the user and the namespace of the webhook's pods.
+type Findings = BTreeMap<(Reason, String), FindingFact>;
 
 #[derive(Deserialize)]
 struct List<T> {
@@ -62,7 +63,7 @@ pub async fn report(kubernetes: &kube::Client, namespace: &str, runner: &Runner)
         let found = find_blocking_webhooks(kubernetes, namespace).await?;
         for key in open.keys().chain(found.keys()) {
             let (reason, subject) = key;
-            runner.set_finding(reason.clone(), subject, found.get(key).cloned());
+            runner.set_detailed_finding(reason, subject, found.get(key).cloned());
         }
         open = found;
         Ok::<_, Failure>(())
@@ -96,8 +97,12 @@ async fn find_blocking_webhooks(
                 {
                     let subject = format!("{kind}/{name}/{}", webhook.name);
                     let object = format!("{kind}webhookconfiguration {name}");
-                    let message = blocked.message(&object, &webhook, namespace);
-                    found.insert((blocked.reason(), subject), message);
+                    let details = FindingFact {
+                        message: blocked.message(&object, &webhook, namespace),
+                        needed_namespace: service.namespace.clone(),
+                        ..FindingFact::default()
+                    };
+                    found.insert((blocked.reason(), subject), details);
                 }
             }
         }

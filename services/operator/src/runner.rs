@@ -84,12 +84,27 @@ impl Runner {
     /// Sets a problem (finding) for the servers to show in `berthctl status`, or clears it if
     /// `message` is `None`.
     pub fn set_finding(&self, reason: Reason, subject: &str, message: Option<String>) {
+        let details = message.map(|message| FindingFact {
+            message,
+            ..FindingFact::default()
+        });
+        self.set_detailed_finding(&reason, subject, details);
+    }
+
+    /// Like [`Self::set_finding`], for a problem that has more details than a message. This method
+    /// fills in the reason and the subject.
+    pub fn set_detailed_finding(
+        &self,
+        reason: &Reason,
+        subject: &str,
+        details: Option<FindingFact>,
+    ) {
         let reason = reason.name();
         let name = format!("Finding/{reason}/{subject}");
-        let finding = message.map(|message| FindingFact {
+        let finding = details.map(|details| FindingFact {
             reason: reason.to_owned(),
             subject: subject.to_owned(),
-            message,
+            ..details
         });
         self.findings.send_if_modified(|all| match finding {
             Some(finding) => all.insert(name, finding.clone()) != Some(finding),

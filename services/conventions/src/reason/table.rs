@@ -183,7 +183,7 @@ reasons! {
             "request another address";
         FactsMissing(Pod: Warning) alert "",
             "Berth cannot tell yet whether the pod is static",
-            "check that berth-operator runs";
+            "start berth-operator, or run `berthctl operator dismiss`";
         DiskLow(Member: Error, Pod: Warning, Node: Warning) alert "BerthCheckFails",
             "the leader assigns no addresses, because its disk is nearly full",
             "free disk space on the servers";
@@ -545,6 +545,9 @@ reasons! {
             "make the servers' machines set their clocks before berthd starts";
     }
     "The operator" {
+        OperatorAway(Operator: Error) alert "BerthCheckFails",
+            "the operator has not reported for 30 s, so pods that may be static wait",
+            "start berth-operator, or run `berthctl operator dismiss`";
         InstallUndecided(Operator: Error) alert "BerthCheckFails",
             "a first install without `subnets` could not decide by itself, and has changed no node",
             "set the Helm values that the message names";

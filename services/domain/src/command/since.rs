@@ -86,6 +86,7 @@ impl Command {
             Self::SetVSwitch(set) if set.outside.is_some() => V7,
             Self::SetNodeEndpoint(set) if !set.endpoint.networks.is_empty() => V7,
             Self::Acknowledge(_) | Self::Unacknowledge(_) => V8,
+            Self::SetReporter(_) | Self::DeleteReporter(_) => crate::version::V13,
             Self::SetBgpPeer(_) | Self::DeleteBgpPeer(_) => V7,
             Self::CreateVSwitch(create) if create.lease => V4,
             Self::CreateVSwitch(create) => version_for_cloud(create.cloud.is_some()),

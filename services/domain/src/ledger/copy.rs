@@ -46,6 +46,7 @@ impl Ledger {
         rows.extend(self.claim_templates().cloned().map(Record::ClaimTemplate));
         rows.extend(self.quotas().cloned().map(Record::Quota));
         rows.extend(self.bgp_peers().cloned().map(Record::BgpPeer));
+        rows.extend(self.reporters().values().cloned().map(Record::Reporter));
         rows.extend(self.identities().values().cloned().map(Record::Identity));
         rows.extend(
             self.acknowledgements()

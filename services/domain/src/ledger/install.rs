@@ -120,6 +120,7 @@ impl Ledger {
                 self.set_acknowledgement(finding, after.clone())
             }
             Change::BgpPeer { name, after, .. } => self.set_bgp_peer(name, after.clone()),
+            Change::Reporter { cluster, after, .. } => self.set_reporter(cluster, after.clone()),
             Change::Identity { name, after, .. } => self.set_identity(name, after.clone()),
             Change::Eni { number, after, .. } => self.enis.set(*number, after.clone()),
             Change::Job { id, after, .. } => self.enis.set_job(*id, after.clone()),

@@ -116,6 +116,7 @@ enum Part {
     BgpPeers,
     Acknowledgements,
     Earmarks,
+    Reporters,
     End,
 }
 
@@ -231,7 +232,11 @@ impl Records {
             }
             Part::Earmarks => {
                 let rows = ledger.earmarks().iter().cloned();
-                (rows.map(Record::Earmark).collect(), Part::End)
+                (rows.map(Record::Earmark).collect(), Part::Reporters)
+            }
+            Part::Reporters => {
+                let rows = ledger.reporters().values().cloned();
+                (rows.map(Record::Reporter).collect(), Part::End)
             }
             Part::End => return None,
         })

@@ -163,6 +163,11 @@ pub fn may_select(rule: &PodNetworking, namespace: &str) -> bool {
     names.is_none_or(|names| names.iter().any(|name| name.as_str() == namespace))
 }
 
+/// Returns true if the PodNetworking rule is limited to namespaces that it lists by name.
+pub fn names_namespaces(rule: &PodNetworking) -> bool {
+    selected_namespaces(&rule.spec.selector).is_some()
+}
+
 /// Returns true if an address that is lent from these vSwitches might not satisfy the rule. That is
 /// the case if the rule requires static addresses, other vSwitches or a special ENI.
 fn rules_out_lent(rule: &PodNetworking, lent: &BTreeSet<VSwitchId>) -> bool {

@@ -4,7 +4,7 @@
 use super::{
     Acknowledgement, AddressState, Allocation, BgpPeer, BlocksChange, Claim, ClaimTemplate,
     Cluster, Earmark, Eni, Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery,
-    RequestResult, Session, Stray, Tombstone, VSwitch,
+    Reporter, RequestResult, Session, Stray, Tombstone, VSwitch,
 };
 use crate::id::*;
 use crate::ledger::SnapshotHeader;
@@ -192,6 +192,9 @@ kinds! {
     /// An administrator's acknowledgement of a problem that `berthctl check` reports.
     Acknowledgement(Arc<Acknowledgement>) by { finding: FindingId = 1 } 2 3,
         changed 560 hashed 56, recorded 560 hashed 56;
+    /// Who reports the state of a Kubernetes cluster.
+    Reporter(Arc<Reporter>) by { cluster: ClusterName = 1 } 2 3,
+        changed 570 hashed 57, recorded 570 hashed 57;
     /// A BGP router to which nodes announce addresses.
     BgpPeer(Arc<BgpPeer>) by { name: BgpPeerName = 1 } 2 3,
         changed 480 hashed 48, recorded 480 hashed 48;

@@ -8,7 +8,7 @@ use crate::event::{Chain, Writer};
 use crate::id::EthernetAddress;
 use crate::row::{
     Allocation, Announce, Cause, EniKind, EniState, EniType, LabelOperator, Overflow, RecoveryKind,
-    Step, StrayCause, VSwitchChoice, Work,
+    ReporterKind, Step, StrayCause, VSwitchChoice, Work,
 };
 use crate::version::ClusterVersion;
 use ipnet::IpNet;
@@ -93,6 +93,7 @@ numbered! {
     EniType from 1, "ENI type";
     LabelOperator from 1, "operator on labels";
     Overflow from 1, "overflow";
+    ReporterKind from 1, "kind of reporter";
     Work from 1, "work of a job";
     Step from 1, "step of a job";
     Cause from 1, "cause";

@@ -282,6 +282,7 @@ impl Router {
         if let Some(provision) = &self.provision {
             leading.start_cloud(start.cluster, provision.clone(), &self.spawner);
         }
+        leading.sync_reporters();
         tracing::info!(term = number, revision = %seen, "this server is now the leader and accepts requests");
         self.stage = Stage::TermActors(leading);
         self.apply(kept, context);

@@ -1,5 +1,5 @@
-//! Converts the problems that the operator detects itself, and sends with its reports, into
-//! findings.
+//! Reports an operator that is away. Also converts the problems that the operator detects itself,
+//! and sends with its reports, into findings.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -11,6 +11,19 @@ use berthd_facts::Facts;
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     for cluster in facts.clusters_with_source() {
+        if let Some(away_ms) = facts.away_ms(&cluster) {
+            let subject = Subject {
+                cluster: cluster.to_string(),
+                ..Subject::named("Operator", "berth-operator")
+            };
+            let message = format!(
+                "berth-operator of Kubernetes cluster {cluster} has not reported for at least {} s, so new pods that may need a static \
+                 address or a rule wait; start it. If it cannot return, `berthctl operator dismiss --cluster {cluster}` lets pods start \
+                 without its reports",
+                away_ms / 1_000
+            );
+            found.push(Finding::new(Reason::OperatorAway, subject, message));
+        }
         for fact in facts.operator_findings(&cluster) {
             let subject = Subject {
                 cluster: cluster.to_string(),

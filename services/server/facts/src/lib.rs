@@ -1,8 +1,8 @@
 //! Stores the reported state of Kubernetes pods and nodes, which Berth calls "facts". Facts are
 //! kept only in the leader's memory, and are never written to the Raft log.
 //!
-//! This crate knows nothing of who sends a report: it treats the operator, a test and
-//! `berthctl facts report` in the same way.
+//! The ledger records only who reports for each cluster, so that a new leader waits for the
+//! reports. See `store/reporters.rs`.
 
 // `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
 // instead.

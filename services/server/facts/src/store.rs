@@ -18,6 +18,7 @@ mod observed;
 pub mod place;
 pub mod pod_ips;
 pub mod policies;
+mod reporters;
 pub mod scheduling;
 pub mod services;
 mod sharded;
@@ -45,6 +46,7 @@ use berthd_replica::failure::Failure;
 use list::{List, NamedPod};
 use observed::Observed;
 use policies::Journal;
+use reporters::Expectation;
 use services::Services;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -134,7 +136,8 @@ struct FactsState {
     /// Kubernetes state.
     nodes_changed: watch::Sender<()>,
     observed: Observed,
-    /// Called when a cluster's reported state becomes usable, after it was missing or stale.
+    /// Called when a cluster's reported state becomes usable, after it was missing or stale, and
+    /// when its reports are no longer expected.
     on_usable: Option<OnUsable>,
     /// Called with the node's name when a pod is scheduled to that node.
     on_scheduled: Option<OnScheduled>,
@@ -165,11 +168,8 @@ struct Cluster {
     interners: Interners,
     services: Services,
     age: Age,
-    /// Set if the cluster had a reporter under the previous leader. This leader waits for it to
-    /// reconnect until this monotonic time.
-    expected_until_ms: Option<u64>,
-    /// True if the reporter closed its stream cleanly. Once its data becomes stale, the cluster is
-    /// treated as having no reporter.
+    expected: Expectation,
+    /// True if the reporter closed its stream cleanly.
     ended: bool,
     /// True while the reporter's stream is open.
     is_connected: bool,
@@ -254,6 +254,7 @@ impl Facts {
             known.highest_operator_epoch = begin.epoch;
         }
         known.ended = false;
+        known.expected.record_report(begin.epoch);
         known.is_connected = true;
         known.age.begin(begin.age_ms, now_ms);
         known.services.begin(begin.reports_services);
@@ -511,17 +512,17 @@ impl Facts {
 
     /// Resets the store when this server becomes the leader.
     ///
-    /// `expected` lists the clusters that had a reporter under the previous leader. The store waits
-    /// for those reporters to reconnect, for two minutes by default.
-    pub fn lead(&self, expected: impl IntoIterator<Item = ClusterName>) {
+    /// `inherited` lists the clusters that had a reporter before the ledger could record that. Call
+    /// [`Self::sync_reporters`] next, to add those that the ledger records.
+    pub fn lead(&self, inherited: impl IntoIterator<Item = ClusterName>) {
         let now_ms = self.inner.clock.now_ms();
         let mut state = self.state();
         state.leading = true;
         state.changes += 1;
         let stale_after_ms = state.stale_after_ms;
-        let expected = expected.into_iter().map(|name| {
+        let expected = inherited.into_iter().map(|name| {
             let cluster = Cluster {
-                expected_until_ms: Some(now_ms + stale_after_ms),
+                expected: Expectation::inherited(now_ms),
                 ..Cluster::new(stale_after_ms)
             };
             (name, cluster)
@@ -538,8 +539,9 @@ impl Facts {
         state.clusters.clear();
     }
 
-    /// Sets the callback that runs when a cluster's reported state becomes usable. It runs under
-    /// the store's lock, so it must be quick and must not call into the store.
+    /// Sets the callback that runs when a cluster's reported state becomes usable, or its reports
+    /// are no longer expected. It runs under the store's lock, so it must be quick and must not
+    /// call into the store.
     pub fn on_usable(&self, call: impl Fn(&ClusterName) + Send + 'static) {
         self.state().on_usable = Some(Box::new(call));
     }
@@ -602,6 +604,7 @@ impl Session {
             ));
         };
         let was_usable = matches!(known.usable(now_ms), Ok(Some(_)));
+        known.expected.record_report(known.epoch);
         let version = message.version;
         let node = match &message.report {
             Some(Report::Pod(pod)) if !pod.gone && !pod.no_address => pod.node.clone(),
@@ -641,13 +644,18 @@ impl Session {
     }
 
     /// Records that the reporter closed its stream cleanly. Its data stays valid until it becomes
-    /// stale. After that, the cluster is treated as having no reporter.
+    /// stale. An operator is expected to return, but any other reporter is not.
     pub fn end(self) {
-        let mut state = self.facts.state();
+        let state = &mut *self.facts.state();
         if let Some(known) = state.clusters.get_mut(&self.cluster)
             && known.session == self.number
         {
             known.ended = true;
+            if known.expected.record_end()
+                && let Some(call) = &state.on_usable
+            {
+                call(&self.cluster);
+            }
         }
     }
 }
@@ -717,22 +725,14 @@ impl Cluster {
     /// the cluster has no reporter. If it has one but the list cannot be used, returns an error
     /// that explains why.
     fn usable(&self, now_ms: u64) -> Result<Option<&List>, String> {
-        if let Some(list) = &self.current {
-            let age_ms = now_ms.saturating_sub(list.last_report_ms);
-            return if age_ms <= self.stale_after_ms {
-                Ok(Some(list))
-            } else if self.ended {
-                Ok(None)
-            } else {
-                Err(format!("are {} s old", age_ms / 1_000))
-            };
-        }
-        match self.expected_until_ms {
-            _ if self.incoming.is_some() && !self.ended => Err("are still loading".into()),
-            Some(until_ms) if now_ms < until_ms => {
-                Err("have not resumed since the leader change".into())
-            }
-            _ => Ok(None),
+        let age_ms = |list: &List| now_ms.saturating_sub(list.last_report_ms);
+        match &self.current {
+            _ if self.expected.is_dismissed() => Ok(None),
+            Some(list) if age_ms(list) <= self.stale_after_ms => Ok(Some(list)),
+            _ if !self.expected.expects_reports() => Ok(None),
+            Some(list) => Err(format!("are {} s old", age_ms(list) / 1_000)),
+            None if self.incoming.is_some() => Err("are still loading".into()),
+            None => Err("have not resumed since the leader change".into()),
         }
     }
 

@@ -156,7 +156,8 @@ pub enum Failure {
     /// The server needs to know the pod's state in Kubernetes in order to decide. The operator
     /// reports that state, but its reports are missing or too old.
     #[error(
-        "berth-operator's reports on Kubernetes cluster {cluster} {reason}; check that berth-operator is running and can reach the servers"
+        "berth-operator's reports on Kubernetes cluster {cluster} {reason}; check that berth-operator is running and can reach the servers. \
+         If it cannot return, `berthctl operator dismiss --cluster {cluster}` lets pods start without its reports"
     )]
     FactsMissing {
         /// The Kubernetes cluster for which the operator's reports are missing.

@@ -162,6 +162,7 @@ impl Batches {
                 self.rows.push((revision, change.clone()));
                 self.cloud.push((revision, change.clone()));
             }
+            Change::Reporter { .. } => self.rows.push((revision, change.clone())),
             Change::Tombstone { .. }
             | Change::Request { .. }
             | Change::Identity { .. }

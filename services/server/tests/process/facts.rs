@@ -215,6 +215,43 @@ async fn without_fresh_facts_ordinary_pods_start() {
     assert!(!is_foretold, "{findings:?}");
 }
 
+/// Promise: a restarted server waits for the operator that it had, however long that takes. After the operator's dismissal, the same
+/// pod starts (the control).
+#[tokio::test]
+async fn the_operator_is_expected_until_it_is_dismissed() {
+    let directory = directory();
+    let flags = ["--facts-stale-after-s", "1"];
+    let berthd = Berthd::dev(directory.path(), &flags);
+    world(&mut berthd.admin().await, "10.0.3.0/24").await;
+    let epoch = berthd_facts::OPERATOR_EPOCH_MIN;
+    let mut source = Source::begin(&berthd, epoch).await.expect("begun");
+    let synced = Report::Synced(v1::FactsSynced {});
+    source.say(pod("plain", "")).await.expect("taken");
+    source.say(synced).await.expect("taken");
+    // The log is ordered, so the operator's record is stored once this later ADD is.
+    let mut allocator = berthd.allocator().await;
+    allocator.allocate(add("plain")).await.expect("an address");
+    berthd.kill();
+
+    let berthd = Berthd::dev(directory.path(), &flags);
+    let mut unknown = add("unknown");
+    unknown.deadline_ms = 2_500;
+    let status = refused_add(&mut berthd.allocator().await, unknown).await;
+    assert_eq!(refusal(&status).code(), RefusalCode::FactsMissing);
+    let request = v1::DismissOperatorRequest {
+        cluster: "main".into(),
+        ..Default::default()
+    };
+    let client = crate::network::client(&[&berthd]);
+    client.dismiss_operator(request).await.expect("dismissed");
+    berthd.kill();
+
+    let berthd = Berthd::dev(directory.path(), &flags);
+    let mut allocator = berthd.allocator().await;
+    let added = allocator.allocate(add("unknown")).await;
+    added.expect("an address");
+}
+
 async fn explained(admin: &mut AdminClient<Channel>, pod: &str) -> Vec<String> {
     let request = v1::ExplainPodRequest {
         cluster: "main".into(),

@@ -113,6 +113,7 @@ async fn an_operators_finding_ends_with_its_lead() {
                 reason: reason.into(),
                 subject: "write events".into(),
                 message: "forbidden".into(),
+                ..Default::default()
             }),
             ..Default::default()
         }));

@@ -31,12 +31,17 @@ List all existing objects before "synced"; they are sent together. Later lines a
 With -o json a line {"acknowledged_line":N} is printed when the leader has accepted the first N lines (empty ones
 are not counted).
 
+Without --hold, the report counts for two minutes after the input has ended. If the command is interrupted, the servers wait for the
+next report, or for `berthctl operator dismiss`.
+
 Example:
   berthctl facts report --hold < facts.jsonl"#;
 
 /// How long to wait for the servers to acknowledge a report before failing. A longer delay
 /// indicates a problem that an administrator must investigate.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
+/// The longest time to spend closing the stream.
+const END_WITHIN: Duration = Duration::from_secs(5);
 /// The maximum number of input lines that are buffered before they are sent.
 const LINES_AHEAD: usize = 256;
 
@@ -83,6 +88,8 @@ impl Report {
             // background.
             std::future::pending::<()>().await;
         }
+        // Close the stream cleanly, so that the servers expect no further reports.
+        stream.end(END_WITHIN).await;
         Ok(Box::new(Reported { lines: input.read }))
     }
 

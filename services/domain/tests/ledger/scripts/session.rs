@@ -378,6 +378,7 @@ fn changed(change: &Change) -> String {
         Change::Acknowledgement { finding, .. } => format!("  acknowledgement {finding}\n"),
         Change::Earmark { address, .. } => format!("  earmark {address}\n"),
         Change::BgpPeer { name, .. } => format!("  BGP peer {name}\n"),
+        Change::Reporter { cluster, .. } => format!("  reporter {cluster}\n"),
         Change::Identity { name, .. } => format!("  identity {name}\n"),
         Change::Member { id, before, after } => {
             format!(

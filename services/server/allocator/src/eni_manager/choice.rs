@@ -37,7 +37,7 @@ use crate::term::LedgerView;
 use berth_domain::command::{BindClaim, Command, FactsVersion};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{Allocation, BOUND_AHEAD, Node, PodNetworking, VSwitch};
+use berth_domain::row::{Allocation, BOUND_AHEAD, Node, PodNetworking, Policy, VSwitch};
 use berthd_facts::{Lookup, PodFact};
 use berthd_replica::failure::Failure;
 use std::collections::BTreeMap;
@@ -397,7 +397,16 @@ fn plan(
         .asked
         .key()
         .filter(|_| request.claim.get() != Some(&Wanted::Own));
-    let claim = match (key.cloned(), request.asked.policy_of_new_claim()?, name) {
+    // `scale-down` needs a StatefulSet. After the operator's dismissal, nothing can confirm the
+    // pod's owner, so accept the annotation. Such a claim ends only on a reported scale-down.
+    let is_owner_unknown =
+        !add.pod_request.knows_owner && world.facts.is_dismissed(&add.key.cluster);
+    let policy = if request.asked.needs_stateful_set && is_owner_unknown {
+        Some(Policy::OnScaleDown)
+    } else {
+        request.asked.policy_of_new_claim()?
+    };
+    let claim = match (key.cloned(), policy, name) {
         (Some(key), Some(policy), _) => BindClaim::Key { key, policy },
         (Some(key), None, _) => return Err(key::missing(add, &key)),
         (None, Some(policy), Some(name)) => BindClaim::New { name, policy },

@@ -8,6 +8,7 @@ mod interfaces;
 mod last_slot;
 mod life_cycle;
 mod machines;
+mod operator_away;
 mod order;
 mod pod_networkings;
 mod pools;

@@ -76,6 +76,7 @@ impl Handler<Scheduled> for Router {
 impl Handler<FactsUsable> for Router {
     fn handle(&mut self, _: FactsUsable, _: &mut Context<Self>) {
         if let Some(leading) = self.leading() {
+            leading.sync_reporters();
             leading.wake_all();
         }
     }

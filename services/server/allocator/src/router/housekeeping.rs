@@ -63,6 +63,7 @@ impl Router {
         let now_ms = context.now_ms();
         if let Some(leading) = self.leading() {
             leading.term.journal.deliver(ReadClock);
+            leading.sync_reporters();
             leading.switch_migrated_claims();
             leading.claim_imported();
             leading.time_recovery_out(now_ms);
@@ -210,6 +211,19 @@ impl Handler<Expired> for Router {
 // === impl TermActors ===
 
 impl TermActors {
+    /// Keeps the ledger's record of each Kubernetes cluster's reporter and this leader's knowledge
+    /// in step.
+    pub(super) fn sync_reporters(&self) {
+        let view = self.term.view.borrow();
+        for command in self.term.facts.sync_reporters(view.reporters()) {
+            if command.min_version() <= view.version() {
+                // Ignore the result. If the proposal fails, the next call repeats it.
+                let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
+                self.propose(command, reply);
+            }
+        }
+    }
+
     /// Proposes the claim deletions and extensions that are due, based on the state of their
     /// workloads and pods in Kubernetes.
     fn watch_claims(&mut self, now_ms: u64) {

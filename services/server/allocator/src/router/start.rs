@@ -20,9 +20,8 @@ pub struct TermSnapshot {
     pub wall_ms: u64,
     /// The ledger time at which the next ledger entry expires, if any.
     pub next_due_ms: Option<u64>,
-    /// The Kubernetes clusters whose most recent allocation relied on a report from the operator.
-    /// For these clusters, the new leader first waits for the operator's reports, before it falls
-    /// back to deciding without them.
+    /// The Kubernetes clusters that had a reporter before cluster version 13, and that the ledger
+    /// does not record yet.
     pub with_facts: BTreeSet<ClusterName>,
 }
 

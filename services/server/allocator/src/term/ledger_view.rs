@@ -20,7 +20,7 @@ use berth_domain::lending::VM_POD_PREFIX;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{
     Allocation, Change, Claim, ClaimState, ClaimTemplate, Eni, Job, Node, NodePool, OnEni,
-    PodNetworking, Policy, Recovery, Session, VSwitch,
+    PodNetworking, Policy, Recovery, Reporter, Session, VSwitch,
 };
 use berth_domain::version::ClusterVersion;
 use berthd_facts::annotations;
@@ -48,6 +48,7 @@ pub struct LedgerView {
     enis: BTreeMap<EniNumber, Arc<Eni>>,
     jobs: BTreeMap<JobId, Arc<Job>>,
     sessions: BTreeMap<NodeId, Arc<Session>>,
+    reporters: BTreeMap<ClusterName, Arc<Reporter>>,
     /// The nodes that had a session when this term began, including sessions from before a
     /// recovery.
     had_agent: BTreeSet<NodeId>,
@@ -154,8 +155,14 @@ impl LedgerView {
             .flat_map(|row| row.former_cluster_ids());
         view.formers = formers.cloned().collect();
         view.cluster = ledger.cluster_row();
+        view.reporters.clone_from(ledger.reporters());
         view.set_revision(ledger.revision());
         view
+    }
+
+    /// Returns the recorded reporter of each Kubernetes cluster that has one.
+    pub fn reporters(&self) -> &BTreeMap<ClusterName, Arc<Reporter>> {
+        &self.reporters
     }
 
     /// Returns the cluster version, which determines the commands that may be written to the log.
@@ -460,6 +467,9 @@ impl LedgerView {
             Change::Earmark { address, after, .. } => self.earmarks.set(*address, after.clone()),
             Change::Session { node, after, .. } => put(&mut self.sessions, *node, after),
             Change::Cluster { after, .. } => self.cluster = *after,
+            Change::Reporter { cluster, after, .. } => {
+                put(&mut self.reporters, cluster.clone(), after)
+            }
             Change::Allocation { key, before, after } => {
                 self.uses.observe(change);
                 if before.as_ref().is_some_and(|row| row.claim.is_some()) {

@@ -382,6 +382,15 @@ impl Writer<'_> {
                 text(before, rows::earmark),
                 text(after, rows::earmark),
             ),
+            Change::Reporter {
+                cluster,
+                before,
+                after,
+            } => {
+                let before = text(before, rows::reporter);
+                let after = text(after, rows::reporter);
+                sides("reporter", cluster.to_string(), before, after)
+            }
             Change::Acknowledgement {
                 finding,
                 before,

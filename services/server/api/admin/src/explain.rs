@@ -311,7 +311,7 @@ fn describe_pod_report(known: &Lookup) -> String {
         }
         Lookup::Missing(reason) => {
             format!("berth-operator's reports on this cluster {reason}, so pods whose address depends on them must wait. \
-                     Check that berth-operator is running.")
+                     Check that berth-operator is running, or see `berthctl operator dismiss --help`.")
         }
         Lookup::Gone(_) => "According to berth-operator, the pod does not exist in Kubernetes.".into(),
         Lookup::Known(fact, _) => {

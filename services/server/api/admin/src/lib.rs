@@ -41,6 +41,7 @@ mod member;
 mod names;
 mod node;
 mod notes;
+mod operator;
 mod other_network;
 mod paging;
 mod planning;
@@ -582,6 +583,12 @@ impl Usage for AdminService {
         request: Request<UnacknowledgeFindingRequest>,
     ) -> Answered<DeleteResponse> {
         answered!(self, request, findings::unacknowledge)
+    }
+    async fn dismiss_operator(
+        &self,
+        request: Request<DismissOperatorRequest>,
+    ) -> Answered<DeleteResponse> {
+        answered!(self, request, operator::dismiss)
     }
     async fn list_holders(
         &self,

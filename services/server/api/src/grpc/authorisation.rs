@@ -184,6 +184,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Usage/ListWarnings", READERS, USUAL),
     row("/berth.v1.Usage/AcknowledgeFinding", ADMINS, USUAL),
     row("/berth.v1.Usage/UnacknowledgeFinding", ADMINS, USUAL),
+    row("/berth.v1.Usage/DismissOperator", ADMINS, USUAL),
     row("/berth.v1.Usage/ListHolders", READERS, USUAL),
     row("/berth.v1.Usage/ListHoldings", READERS, USUAL),
     row("/berth.v1.Usage/ListRefusedPods", READERS, USUAL),

@@ -1,7 +1,7 @@
 //! Handles the simulated Kubernetes clusters that load tests report. Their state is ignored for
 //! real nodes, and is discarded when the test's stream closes.
 
-use super::{Cluster, Facts, FactsState};
+use super::{Cluster, Expectation, Facts, FactsState};
 use berth_domain::id::ClusterName;
 
 impl Facts {
@@ -31,12 +31,9 @@ impl FactsState {
     /// they would after a leader election.
     pub(super) fn end_load_test(&mut self, name: &ClusterName, now_ms: u64) {
         let awaited = Cluster {
-            expected_until_ms: Some(now_ms + self.stale_after_ms),
+            expected: Expectation::of_ended_load_test(now_ms),
             ..Cluster::new(self.stale_after_ms)
         };
         self.clusters.insert(name.clone(), awaited);
-        self.clusters.retain(|name, known| {
-            !name.is_load_test() || known.is_connected || known.expected_until_ms > Some(now_ms)
-        });
     }
 }

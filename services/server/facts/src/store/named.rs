@@ -215,7 +215,7 @@ impl Facts {
     /// Returns true if the cluster has a reporter, but its state is missing or out of date. Any pod
     /// or workload may then exist without being listed.
     pub fn is_silent(&self, cluster: &ClusterName) -> bool {
-        self.is_awaited(cluster)
+        self.may_miss_changes(cluster)
             || self.read_list(cluster, |_| Some(())).is_some()
                 && self.current_age_ms(cluster).is_none()
     }

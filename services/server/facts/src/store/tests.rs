@@ -199,8 +199,8 @@ fn a_leader_change_forgets() {
     assert!(
         matches!(world.lookup("web-0"), Lookup::Missing(reason) if reason.contains("leader change"))
     );
-    world.clock.advance(STALE_AFTER_MS);
-    assert_eq!(world.lookup("web-0"), Lookup::NoSource);
+    world.clock.advance(10 * STALE_AFTER_MS);
+    assert!(matches!(world.lookup("web-0"), Lookup::Missing(_)));
     let mut session = world.begin(1).expect("the new memory knows no epoch");
     world
         .say(&mut session, Report::Synced(v1::FactsSynced {}))

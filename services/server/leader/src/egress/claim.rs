@@ -118,11 +118,13 @@ impl<'a> ClaimPlanner<'a> {
             {
                 true
             }
+            Lookup::NoSource if self.input.ledger.is_operator_dismissed(&row.key.cluster) => false,
             _ => {
                 let why = format!(
                     "egress claim {} selects pods by their labels, and berth-operator has not reported those of pod {}; check that \
-                     berth-operator is running",
-                    self.claim.name, pod.name
+                     berth-operator is running. If it cannot return, `berthctl operator dismiss --cluster {}` lets pods start \
+                     without the claim",
+                    self.claim.name, pod.name, row.key.cluster
                 );
                 if matches!(lookup, Lookup::NoSource | Lookup::Missing(_)) {
                     self.status.pending = Some(why.clone());

@@ -166,6 +166,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
             | Change::BgpPeer { .. }
             | Change::Acknowledgement { .. }
             | Change::Earmark { .. }
+            | Change::Reporter { .. }
             | Change::Quota { .. }
             | Change::Member { .. }
             | Change::Cluster { .. }

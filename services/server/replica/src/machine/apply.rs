@@ -12,7 +12,7 @@ use berth_domain::id::{ClusterId, ClusterName};
 use berth_domain::ledger::{self, Position};
 use berth_domain::outcome::{Answer, Outcome};
 use berth_domain::row::Member;
-use berth_domain::version::{ClusterVersion, V5, supported_versions};
+use berth_domain::version::{ClusterVersion, V5, V13, supported_versions};
 use berth_raft::state_machine::{Error, StateMachine};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,12 +26,12 @@ pub struct LedgerMachine {
     /// The result of the last snapshot restore. It stays here until the code that notifies the
     /// history takes it out.
     restored: Arc<Mutex<Option<Restored>>>,
-    /// The Kubernetes clusters that have an operator which reports their state, such as their pods.
-    /// A cluster is listed if its last allocation was decided using those reports (the facts). A
-    /// new leader waits for the reports of these clusters.
+    /// Takes the place of [`Ledger::reporters`] before cluster version 13. A Kubernetes cluster is
+    /// listed if its last allocation was decided using an operator's reports (the facts). The set
+    /// is derived from the log, and stored in snapshots.
     ///
-    /// The set is the same on every replica, because it is derived from the log and stored in
-    /// snapshots. It is not part of the ledger, because the ledger's decisions do not depend on it.
+    /// From version 13 on, nothing is added. The leader records each listed cluster in the ledger,
+    /// which removes it from this set.
     with_facts: BTreeSet<ClusterName>,
     /// The shared record of versions, which is updated with the ledger's cluster version after each
     /// entry.
@@ -162,8 +162,8 @@ impl LedgerMachine {
         &self.ledger
     }
 
-    /// Returns the Kubernetes clusters that have an operator which reports their state. A cluster
-    /// is listed if its last allocation was decided using those reports.
+    /// Returns the Kubernetes clusters that had a reporter before cluster version 13, and that the
+    /// ledger does not record yet.
     pub fn with_facts(&self) -> &BTreeSet<ClusterName> {
         &self.with_facts
     }
@@ -186,7 +186,11 @@ impl LedgerMachine {
                     !(cluster_name.is_load_test() && name.starts_with(cluster_name.as_str()))
                 });
             }
-            let Some(bind) = proposal.command.decided_bind() else {
+            if let Command::SetReporter(row) = &proposal.command {
+                self.with_facts.remove(&row.cluster);
+            }
+            let bind = proposal.command.decided_bind();
+            let Some(bind) = bind.filter(|_| self.ledger.version() < V13) else {
                 continue;
             };
             let cluster = &bind.key.cluster;

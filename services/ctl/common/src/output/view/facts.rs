@@ -1,4 +1,4 @@
-//! Displays the summary that `berthctl facts report` prints when it finishes.
+//! Displays the results of `berthctl facts report` and `berthctl operator dismiss`.
 
 use serde::Serialize;
 
@@ -16,5 +16,22 @@ pub struct Reported {
 impl Document for Reported {
     fn text(&self) -> String {
         format!("{} lines acknowledged", self.lines)
+    }
+}
+
+/// The result of `berthctl operator dismiss`. Its JSON has the form `{"cluster": "default",
+/// "revision": 12}`.
+#[derive(Debug, Serialize)]
+pub struct Dismissed {
+    pub cluster: String,
+    pub revision: u64,
+}
+
+impl Document for Dismissed {
+    fn text(&self) -> String {
+        format!(
+            "pods of cluster {} no longer wait for berth-operator (revision {})",
+            self.cluster, self.revision
+        )
     }
 }

@@ -238,6 +238,40 @@ fn a_scaled_down_pod_loses_its_address() {
     assert!(!world.pass(32));
 }
 
+/// Promise: neither a TTL nor a scale-down ends a claim while the operator is away, although its last report is not stale yet. The
+/// operator's return ends them (the control).
+#[test]
+fn no_claim_ends_while_the_operator_is_away() {
+    for policy in [Policy::Ttl { ttl_ms: 60_000 }, Policy::OnScaleDown] {
+        let mut world = World::new(policy);
+        let report_as_operator = |world: &mut World| {
+            let begin = v1::FactsBegin {
+                cluster: "one".into(),
+                epoch: berthd_facts::OPERATOR_EPOCH_MIN,
+                ..v1::FactsBegin::default()
+            };
+            let session = world.facts.begin(&begin).expect("begins");
+            let older = std::mem::replace(&mut world.session, session);
+            world.replicas(2);
+            world.say(Report::Synced(v1::FactsSynced {}));
+            older
+        };
+        let closed = report_as_operator(&mut world);
+        std::mem::replace(&mut world.session, closed).end();
+        for _ in 0..600 {
+            world.clock.advance(1_000);
+            for due in world.look() {
+                world.apply(due.command);
+            }
+            let expire = berth_domain::command::Expire { limit: 100 };
+            world.apply(Command::Expire(expire));
+        }
+        assert!(world.claim().is_some(), "{policy:?}");
+        report_as_operator(&mut world);
+        assert!(!world.pass(61), "{policy:?}");
+    }
+}
+
 /// Promise: a StatefulSet's pods are counted from its first ordinal: db-2 is the last of one replica from 2 on, and none of those from 3 on.
 #[test]
 fn ordinals_may_begin_later() {

@@ -14,10 +14,11 @@ use berthd_facts::{Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// The longest time that pods wait for a new PodNetworking rule, a pending edit or a deletion to be
-/// applied to the ledger. The limit is needed for two reasons:
-/// - A rule may select every pod. If it is never applied, it must not block all pods forever.
-/// - A deletion may itself be waiting for the pod's rollout to finish.
+/// The longest time that pods wait for an object in these cases, where a longer wait might never
+/// end:
+/// - A new PodNetworking rule was refused. It may select every pod.
+/// - An object is being deleted. The deletion may itself be waiting for the pod's rollout.
+/// - A rule is pending, and the operator needs the pod in order to run.
 const HOLD_MS: u64 = 30_000;
 /// The shortest pause between two checks of whether the object has been applied. Later pauses grow
 /// to a quarter of the time already waited.
@@ -41,7 +42,13 @@ pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
             note: ClaimNote::GivesWay(claim.generation),
         }))));
     }
-    let why = object?.describe_problem();
+    let mut why = object?.describe_problem();
+    let cluster = &add.key.cluster;
+    if world.facts.may_miss_changes(cluster) {
+        why += &format!(
+            ". If berth-operator cannot return, `berthctl operator dismiss --cluster {cluster}` lets pods start without it"
+        );
+    }
     let waited_ms = world.now_ms.saturating_sub(add.came_at_ms);
     Some(Decision::Park {
         until_ms: Some(world.now_ms + POLL_MIN_MS.max(waited_ms / 4)),
@@ -123,18 +130,25 @@ fn awaited_object(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
         } else {
             names_address && !has_older
         };
-        concerns && delays_pod(object, &pod, world)
+        concerns && delays_pod(object, &pod, add, world)
     })
 }
 
 /// Returns true if a pod should wait for this Kubernetes object, which is pending, rejected or
 /// being deleted. Pods do not wait for a rejected edit, because the object's previous version stays
 /// in force in the ledger.
-fn delays_pod(object: &Declared, pod: &NamedPod, world: &World<'_>) -> bool {
+fn delays_pod(object: &Declared, pod: &NamedPod, add: &Add, world: &World<'_>) -> bool {
     let view = world.view;
     let for_ms = world.now_ms.saturating_sub(object.since_ms);
     match (object.fact.state(), object.kind.as_str()) {
         (DeclaredState::Terminating, kind) => [CLAIM, TEMPLATE].contains(&kind) && for_ms < HOLD_MS,
+        (DeclaredState::Pending, RULE) => {
+            for_ms < HOLD_MS
+                || !world
+                    .facts
+                    .is_needed_by_operator(&pod.cluster, &add.request.pod)
+        }
+        (DeclaredState::Pending, _) => true,
         (_, RULE)
             if view
                 .pod_networkings()
@@ -142,7 +156,6 @@ fn delays_pod(object: &Declared, pod: &NamedPod, world: &World<'_>) -> bool {
         {
             object.age_ms + for_ms < HOLD_MS
         }
-        (DeclaredState::Pending, _) if for_ms < HOLD_MS => true,
         (_, CLAIM) => {
             let claim = object
                 .claim(&pod.cluster)

@@ -9,7 +9,7 @@ use crate::eni_manager::work::Add;
 use crate::request::Part;
 use berth_domain::command::FactsVersion;
 use berth_domain::id::VSwitchId;
-use berth_domain::lending::{may_forbid_static, may_restrict_address};
+use berth_domain::lending::{may_forbid_static, may_restrict_address, names_namespaces};
 use berth_domain::row::{AllocationType, Node, PodNetworking};
 use berthd_facts::annotations::STATIC_ANNOTATION;
 use berthd_facts::{Lookup, OPERATOR_EPOCH_MIN, PodFact};
@@ -25,24 +25,32 @@ pub(super) fn known(
     lookup: &Lookup,
     world: &World<'_>,
 ) -> Result<PodInfo, String> {
+    let cluster = &add.key.cluster;
+    // A pod that the absent operator needs for its return must not wait for that operator. It waits
+    // only for a template or rule that was written for its namespace.
+    let is_needed = add.key.is_of_cluster_network()
+        && world.facts.away_ms(cluster).is_some()
+        && world.facts.is_needed_by_operator(cluster, &add.request.pod);
     let fact = match &add.pod_request.fact {
         Some(fact) => Arc::clone(fact),
-        // No operator reports this cluster's Kubernetes state, and the container runtime passed no
-        // annotations. Treat the pod as an ordinary one.
-        None if *lookup == Lookup::NoSource => Arc::default(),
+        // The container runtime passed no annotations, and no report can be awaited. Treat the pod
+        // as an ordinary one.
+        None if *lookup == Lookup::NoSource || is_needed => Arc::default(),
         None => {
             return Err("the pod's annotations are not known, so Berth cannot tell whether it needs a static address (the container \
                 runtime passes them if the network's main plugin has \
                 \"capabilities\": {\"io.kubernetes.cri.pod-annotations\": true})".into());
         }
     };
-    if !add.pod_request.knows_owner {
-        check_owner(add, world)?;
+    if !world.facts.is_dismissed(cluster) {
+        if !add.pod_request.knows_owner {
+            check_owner(add, world)?;
+        }
+        let has_source = *lookup != Lookup::NoSource;
+        check_rules(add, node, has_source, is_needed, world)?;
     }
-    let has_source = *lookup != Lookup::NoSource;
-    check_rules(add, node, has_source, world)?;
     Ok(PodInfo {
-        version: world.facts.last_version(&add.key.cluster),
+        version: world.facts.last_version(cluster),
         fact: Some(fact),
         ..PodInfo::default()
     })
@@ -83,7 +91,15 @@ fn check_owner(add: &Add, world: &World<'_>) -> Result<(), String> {
     }
 }
 
-fn check_rules(add: &Add, node: &Node, has_source: bool, world: &World<'_>) -> Result<(), String> {
+/// Fails if a PodNetworking rule may apply to the pod. If the absent operator needs the pod
+/// (`is_needed`), rules that could select any namespace are ignored, unless they isolate their pods.
+fn check_rules(
+    add: &Add,
+    node: &Node,
+    has_source: bool,
+    is_needed: bool,
+    world: &World<'_>,
+) -> Result<(), String> {
     if add.key.cluster.is_load_test() {
         return Ok(());
     }
@@ -93,7 +109,8 @@ fn check_rules(add: &Add, node: &Node, has_source: bool, world: &World<'_>) -> R
     let asked = &add.pod_request.request.asked;
     let is_static = asked.key().is_some() || !matches!(asked.policy, Part::Open);
     let namespace = add.request.pod.namespace.as_str();
-    let mut rules = world.view.pod_networkings();
+    let rules = world.view.pod_networkings();
+    let mut rules = rules.filter(|rule| !is_needed || names_namespaces(rule));
     // If no operator reports the cluster's Kubernetes state, most PodNetworking rules do not make
     // the ADD wait. It waits only for a rule that concerns static addresses or requires separate
     // ENIs.

@@ -112,9 +112,12 @@ impl Case<'_> {
         if !pod.name.as_str().starts_with(VM_POD_PREFIX) {
             return Ok(());
         }
-        // Without the operator's report, we cannot tell which claim belongs to the pod. But reports
-        // may be unavailable altogether. In that case, wait only if the namespace has claims that
-        // belong to virtual machines or IPAMClaims.
+        if self.world.facts.is_dismissed(&add.key.cluster) {
+            return Ok(());
+        }
+        // Without the operator's report, we cannot tell which claim belongs to the pod. In a cluster
+        // that has no operator, wait only if the namespace has claims that belong to virtual
+        // machines or IPAMClaims.
         let may_have_claim = || {
             self.world
                 .view
@@ -126,7 +129,7 @@ impl Case<'_> {
             .pod(&add.key.cluster, &pod.namespace, &pod.name)
         {
             Lookup::Known(fact, _) if is_same_pod(add, &fact) => Ok(()),
-            Lookup::NoSource | Lookup::Missing(_) if !may_have_claim() => Ok(()),
+            Lookup::NoSource if !may_have_claim() => Ok(()),
             _ => Err(self.await_facts("do not include this virtual machine's pod yet".into())),
         }
     }

@@ -98,8 +98,8 @@ fn now_wall_ms() -> u64 {
     UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as u64
 }
 
-/// Promise: a pod waits for an unapplied object, and for a rule or a deletion 30 s at most. Other pods do not, and nobody waits for a
-/// paused object, or again for an old rule that a new leader hears of (controls).
+/// Promise: a pod waits for an unapplied object, and for a refused rule or a deletion 30 s at most. Other pods do not, and nobody waits
+/// for a paused object, or again for an old refused rule that a new leader hears of (controls).
 #[test]
 fn a_pod_waits_for_its_object() {
     for (kind, state, age_ms, at_first, later) in [
@@ -109,7 +109,7 @@ fn a_pod_waits_for_its_object() {
         ("IPClaim", Unspecified, 0, false, false),
         ("IPClaimTemplate", Refused, 0, true, true),
         ("IPClaimTemplate", Terminating, 0, true, false),
-        ("PodNetworking", Pending, 0, true, false),
+        ("PodNetworking", Pending, 0, true, true),
         ("PodNetworking", Refused, 0, true, false),
         ("PodNetworking", Refused, 90_000, false, false),
     ] {
@@ -137,6 +137,7 @@ fn a_refused_edit_holds_no_pod() {
         let (mut play, mut session) = playing();
         set_rule(&mut play);
         play.say(&mut session, object("PodNetworking", state, now_wall_ms()));
+        play.clock.advance(60_000);
         assert_eq!(waits(&mut play, "db-0"), expected);
     }
 }

@@ -3,7 +3,8 @@
 use berth_domain::id::NodeId;
 use berth_domain::row::{
     Acknowledgement, BgpPeer, BlockState, ClaimTemplate, Egress, Identity, Job, Member, Node,
-    NodePool, PodNetworking, PortBlock, Quota, Recovery, Revocation, Session, VSwitch,
+    NodePool, PodNetworking, PortBlock, Quota, Recovery, Reporter, ReporterKind, Revocation,
+    Session, VSwitch,
 };
 use berthd_allocator::release_policy;
 
@@ -243,6 +244,20 @@ pub(super) fn cloud(row: &berth_domain::row::Cluster) -> String {
         row.uid,
         taken_over.unwrap_or_default()
     )
+}
+
+pub(super) fn reporter(row: &Reporter) -> String {
+    let kind = match row.kind {
+        ReporterKind::Manual => "reports are expected",
+        ReporterKind::Operator => "berth-operator is expected",
+        ReporterKind::Dismissed => "dismissed",
+    };
+    let needed = Vec::from_iter(row.needed_namespaces.iter().map(|name| name.as_str()));
+    if needed.is_empty() {
+        kind.to_owned()
+    } else {
+        format!("{kind}, and needs the webhooks in {}", needed.join(", "))
+    }
 }
 
 pub(super) fn acknowledgement(row: &Acknowledgement) -> String {

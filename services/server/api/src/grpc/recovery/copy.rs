@@ -71,7 +71,9 @@ pub(super) async fn copy(
 /// description for messages if it is. It is shared if it has a machine without an agent, or pods of
 /// several clusters. The operator of one cluster cannot account for those.
 fn shared_with(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> Option<String> {
-    let mut clusters = BTreeSet::from_iter(with_facts);
+    let recorded = ledger.reporters().keys();
+    let expected = recorded.filter(|name| !ledger.is_operator_dismissed(name));
+    let mut clusters = BTreeSet::from_iter(expected.chain(with_facts));
     for node in ledger.nodes().filter(|node| !node.zone.is_load_test()) {
         let pod = ledger.node_allocations(node.id).next();
         if ledger.last_session(node.id).is_none() && (pod.is_some() || !node.joined) {

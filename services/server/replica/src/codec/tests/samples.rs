@@ -10,6 +10,7 @@ mod outside;
 mod pod_networkings;
 mod pools;
 mod recovery;
+mod reporters;
 mod sessions;
 
 use claims::{claim, claim_name, policy};
@@ -174,6 +175,7 @@ pub fn command() -> impl Strategy<Value = Command> {
         notes::command(),
         acknowledgements::command(),
         earmarks::command(),
+        reporters::command(),
         identities::command(),
         outside::command(),
         vswitch_name().prop_map(|name| Command::DeleteVSwitch(DeleteVSwitch { name })),
@@ -666,6 +668,7 @@ pub fn change() -> impl Strategy<Value = Change> {
         ),
         acknowledgements::change(),
         earmarks::change(),
+        reporters::change(),
         identities::change(),
         outside::change(),
         claims::blocks_change(),
