@@ -1,12 +1,14 @@
 //! The faults of a run. None of them withdraws a declaration.
 
+use super::link::request;
 use super::operator::Operator;
 use super::plan::{Control, Declaration, Fault};
 use super::resource::Resource;
 use super::scene::Scene;
 use crate::plan::Comeback;
 use crate::script::Went;
-use berth_proto::v1::DeclaredState;
+use berth_proto::v1::usage_server::Usage;
+use berth_proto::v1::{DeclaredState, DismissOperatorRequest};
 use berthd_api::grpc::authorisation::Role;
 
 const MINUTE_MS: u64 = 60_000;
@@ -87,6 +89,12 @@ impl Scene {
     /// Stops the operator, and changes pods while it is away. It may stay away for later actions.
     fn interrupt_operator(&mut self) -> Went {
         self.stop_operator();
+        if self.plan.control == Some(Control::OperatorDismissed) {
+            self.command("dismiss the operator", |admin| async move {
+                let request = request(Role::Admin, DismissOperatorRequest::default());
+                admin.dismiss_operator(request).await.map(drop)
+            })?;
+        }
         if self.adds(Fault::LeaderChange, 400) {
             self.crash_leader()?;
         }

@@ -50,6 +50,8 @@ pub enum Control {
     TemplatesHidden,
     /// Kubernetes loses its copy of the claims when the disks are reverted.
     CopyLost,
+    /// An administrator tells the servers not to wait for the operator during its outage.
+    OperatorDismissed,
     /// The operator is away when the run ends.
     OperatorStaysAway,
 }

@@ -48,6 +48,14 @@ fn a_forgotten_claim_is_found() {
     control_breaks(control, Fault::Revert, Declaration::Keep, &["S1", "S2"]);
 }
 
+/// Promise (negative control): the seeds notice a pod that starts without the operator, although a
+/// rule applies to it.
+#[test]
+fn an_ignored_rule_is_found() {
+    let control = Control::OperatorDismissed;
+    control_breaks(control, Fault::Outage, Declaration::PlacingRule, &["S1"]);
+}
+
 /// Promise (negative control): the seeds notice a static pod that never starts.
 #[test]
 fn a_pod_that_never_starts_is_found() {
