@@ -5920,6 +5920,10 @@ pub struct CreateClaimRequest {
     /// When the claim's IPClaim was created, ms since 1970; 0 = it has none. The claim then replaces one that an ADD made at most a minute earlier.
     #[prost(uint64, tag = "620")]
     pub declared_wall_ms: u64,
+    /// If not 0, creates the deleted claim with this id again, with its name, addresses and settings. The fields that describe the claim are
+    /// then ignored, except `cluster` and `namespace`. Fails with NOT_FOUND if its addresses have gone to others.
+    #[prost(uint64, tag = "621")]
+    pub restored_claim_id: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteClaimRequest {
@@ -5933,6 +5937,10 @@ pub struct DeleteClaimRequest {
     /// If not 0, only the claim with this id is deleted, and only once no pod uses it. Another claim of that name counts as not found.
     #[prost(uint64, tag = "900")]
     pub claim_id: u64,
+    /// If a pod still uses the claim, the call is refused, but the request is recorded: the claim then ends with that pod.
+    /// Setting the claim's release policy withdraws the request.
+    #[prost(bool, tag = "901")]
+    pub ends_with_pod: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseClaimRequest {
@@ -6127,6 +6135,14 @@ pub struct Claim {
     /// Only of an egress claim that has a spec.
     #[prost(message, optional, boxed, tag = "900")]
     pub egress: ::core::option::Option<::prost::alloc::boxed::Box<EgressStatus>>,
+    /// The vSwitch and the addresses that the claim changes to when a new pod starts. Empty if no change is pending.
+    #[prost(string, tag = "901")]
+    pub next_vswitch: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "902")]
+    pub next_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the claim ends with its present pod, because its Kubernetes object was deleted.
+    #[prost(bool, tag = "903")]
+    pub is_ending: bool,
 }
 /// Whether a claim's address would leave a dead node without a person.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -10483,6 +10499,13 @@ pub struct MoveClaimRequest {
     /// As CreateClaimRequest has them.
     #[prost(string, repeated, tag = "4")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if an IPClaim declares these vSwitches and addresses. A claim that already fits them keeps its address, and a next address
+    /// that they no longer ask for is cancelled.
+    #[prost(bool, tag = "5")]
+    pub is_declared: bool,
+    /// Further vSwitches to choose from, in this order, if `vswitch` has no suitable address.
+    #[prost(string, repeated, tag = "6")]
+    pub other_vswitches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetEgressClaimRequest {
@@ -10595,7 +10618,8 @@ pub mod claims_client {
                     .await?,
             )
         }
-        /// A claim gets addresses of another vSwitch, so that its pod can run where that is.
+        /// Gives a claim other addresses. If its pod exists, they become the claim's next address, which only a new pod takes.
+        /// Naming the claim's present addresses cancels that.
         pub async fn move_claim(
             &mut self,
             request: impl tonic::IntoRequest<super::MoveClaimRequest>,
