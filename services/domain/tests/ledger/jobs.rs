@@ -38,9 +38,8 @@ proptest! {
     }
 }
 
-/// Promise: a trunk that a claim kept is deleted after that claim, although a late attach has put it on a machine.
-#[test]
-fn a_kept_trunk_goes_with_its_claim() {
+/// Returns a world with a kept trunk, for which an attach call is still under way.
+fn with_kept_trunk() -> World {
     // A shrunk random case: a static pod gets a trunk's primary address, and the trunk moves. One attach is late, and the next is refused.
     let steps = [
         [0, 0, 0, 44, 0, 0],
@@ -59,7 +58,22 @@ fn a_kept_trunk_goes_with_its_claim() {
         [53, 88, 184, 118, 232, 4],
         [62, 123, 228, 70, 47, 174],
     ];
-    let mut world = run(&steps, true);
+    run(&steps, true)
+}
+
+/// Promise: a claim's kept ENI is detached again if a late attach has put it on a machine.
+#[test]
+fn a_kept_eni_is_put_back() {
+    let mut world = with_kept_trunk();
+    world.finish_late_calls();
+    world.note();
+    assert!(world.seen.contains("a kept ENI is put back"));
+}
+
+/// Promise: a trunk that a claim kept is deleted after that claim, although a late attach has put it on a machine.
+#[test]
+fn a_kept_trunk_goes_with_its_claim() {
+    let mut world = with_kept_trunk();
     assert!(
         world
             .ledger

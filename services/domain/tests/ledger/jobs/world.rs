@@ -350,6 +350,12 @@ impl World {
         }
     }
 
+    pub fn finish_late_calls(&mut self) {
+        while !self.late.is_empty() {
+            self.take_effect(0);
+        }
+    }
+
     fn bind(&mut self, a: u8) {
         let idle: Vec<_> = self.idle();
         let Some((node, eni, vswitch, addresses)) = pick(&idle, a) else {
@@ -557,7 +563,7 @@ impl World {
     }
 
     /// What a comparison with the cloud finds.
-    fn note(&mut self) {
+    pub fn note(&mut self) {
         self.note_kept();
         for vswitch in self.vswitches.clone() {
             let row = self.ledger.vswitch(vswitch).expect("there").clone();
@@ -622,9 +628,7 @@ impl World {
     /// Nothing fails any more, and time passes.
     pub fn settle(&mut self) {
         for _ in 0..200 {
-            while !self.late.is_empty() {
-                self.take_effect(0);
-            }
+            self.finish_late_calls();
             self.now_ms += CALL_LIFE_MS / 4;
             let _ = self.apply(Command::Expire(Expire { limit: 512 }));
             if !self.note_kept() && self.ledger.jobs().count() == 0 {
