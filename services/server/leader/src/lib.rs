@@ -10,6 +10,7 @@
 
 pub mod auditor;
 pub mod caller_version;
+pub mod claim_changes;
 pub mod egress;
 pub mod engine;
 pub mod guard;

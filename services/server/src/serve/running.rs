@@ -185,6 +185,8 @@ impl Running {
         self.background_tasks.push(tokio::spawn(old_claims));
         let named = berthd_leader::named_addresses::supervise(self.engine.backend());
         self.background_tasks.push(tokio::spawn(named));
+        let claim_changes = berthd_leader::claim_changes::supervise(self.engine.backend());
+        self.background_tasks.push(tokio::spawn(claim_changes));
         self.background_tasks
             .push(tokio::spawn(self.engine.backend().egress.run()));
         let labels = self.engine.backend().registration.watch_labels();

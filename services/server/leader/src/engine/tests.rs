@@ -6,6 +6,7 @@ mod joining;
 mod lending;
 mod machine_id;
 mod named;
+mod next_address;
 mod one;
 mod provisional;
 mod reimaged;

@@ -19,9 +19,9 @@ const ADDRESS: &str = "berth.io/address";
 const POLICY: &str = "berth.io/static-address";
 
 /// A leader with the vSwitch 10.0.0.0/16, the node n1, and an operator that the test plays.
-struct Site {
-    cluster: Cluster,
-    backend: Backend,
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
+    pub(super) backend: Backend,
     operator: Session,
     version: u64,
 }
@@ -34,7 +34,7 @@ fn owned<T: FromIterator<(String, String)>>(annotations: &[(&str, &str)]) -> T {
 }
 
 impl Site {
-    async fn new() -> Self {
+    pub(super) async fn new() -> Self {
         Self::with_cooling(600_000).await
     }
 
@@ -59,7 +59,7 @@ impl Site {
         site
     }
 
-    fn report(&mut self, report: Report) {
+    pub(super) fn report(&mut self, report: Report) {
         self.version += 1;
         let report = v1::FactsReport {
             version: self.version,
@@ -69,7 +69,12 @@ impl Site {
     }
 
     /// Reports a workload with one replica, and lets the leader hold what it names.
-    async fn template(&mut self, namespace: &str, name: &str, annotations: &[(&str, &str)]) {
+    pub(super) async fn template(
+        &mut self,
+        namespace: &str,
+        name: &str,
+        annotations: &[(&str, &str)],
+    ) {
         self.report(Report::Workload(v1::WorkloadFact {
             namespace: namespace.into(),
             name: name.into(),
@@ -86,7 +91,12 @@ impl Site {
     }
 
     /// Reports a pod in the namespace web, and returns its ADD.
-    fn pod(&mut self, name: &str, owner: &str, annotations: &[(&str, &str)]) -> Allocate {
+    pub(super) fn pod(
+        &mut self,
+        name: &str,
+        owner: &str,
+        annotations: &[(&str, &str)],
+    ) -> Allocate {
         self.report(Report::Pod(v1::PodFact {
             namespace: "web".into(),
             name: name.into(),
@@ -106,7 +116,7 @@ impl Site {
         ledger.expect("read")
     }
 
-    async fn claim(&self, address: &str) -> Option<Arc<Claim>> {
+    pub(super) async fn claim(&self, address: &str) -> Option<Arc<Claim>> {
         self.ledger().await.claim_with(ip(address)).cloned()
     }
 
