@@ -255,7 +255,7 @@ fn follow_address_or_vswitch(
             let is_handled = edits.rows.contains_key(address);
             let is_taken = match (Phase::of(before.as_ref()), Phase::of(after.as_ref())) {
                 (Phase::NeverUsed | Phase::Free, Phase::Idle | Phase::Reserved | Phase::Bound)
-                | (Phase::Idle | Phase::Lent, Phase::Bound) => true,
+                | (Phase::Idle, Phase::Bound) => true,
                 (_, Phase::Foreign) => false,
                 _ => return Ok(()),
             };
