@@ -105,13 +105,9 @@ retry has_flow 443
 retry has_flow 5432
 berthctl flows
 
-# An egress claim that gives worker-2 a block of ports. berthctl cannot create one, so this calls the console's HTTP API.
+# An egress claim that gives worker-2 a block of ports.
 berthctl vswitch create public --zone a --cidr 192.168.50.128/28 --announce link
-berthctl console --port 7490 >console.log 2>&1 &
-retry grep token= console.log
-curl --silent --show-error --fail-with-body --oauth2-bearer "$(grep --only-matching --perl-regexp --max-count 1 'token=\K[\w-]+' console.log)" \
-  --json '{"name": "default/billing/egress=partner", "vswitches": ["public"], "addresses": ["192.168.50.130"], "spec": {"pod_selector": "app=payer"}}' \
-  http://127.0.0.1:7490/api/berth.v1.Claims/SetEgressClaim
+berthctl claim create billing/egress=partner --vswitch public --address 192.168.50.130 --pod-labels app=payer --except 192.0.2.128/25
 NAMESPACE=billing cni ADD payer worker-2
 retry grep worker-2 worker-1/egress
 

@@ -1,5 +1,5 @@
 #!/bin/bash
-# record.sh PROGRAMS CLOUD-SIM FOLDER: lets a release's programs write what this test opens, into a new folder. Needs root, jq and curl.
+# record.sh PROGRAMS CLOUD-SIM FOLDER: lets a release's programs write what this test opens, into a new folder. Needs root and jq.
 set -euo pipefail
 if [ -z "${IS_ISOLATED:-}" ]; then
   # The programs then have their default ports to themselves, and end with this script.
@@ -54,20 +54,15 @@ is_parked() { berthctl eni list --output json | jq --exit-status --arg address "
 
 has_holdings() { berthctl holdings --workload "$1" --output json | jq --exit-status '.items[0]'; }
 
-# egress_claim NUMBER: an egress claim, and a pod whose node gets a block of its ports. berthctl cannot create such a claim, so this
-# calls the console's HTTP API.
+has_more_ports() {
+  berthctl claim show "$1" --output json | jq --exit-status '[.egress.blocks[] | .last_port - .first_port + 1] | add > 2016'
+}
+
+# egress_claim NUMBER: an egress claim, and a pod whose node gets a block of its ports, and then more ports.
 egress_claim() {
+  local claim=billing/egress=partner-$1
   berthctl vswitch create "public-$1" --zone default --cidr "192.168.50.$((128 + 16 * $1))/28" --announce link
-  berthctl console --port 7490 >console.log 2>&1 &
-  local console=$!
-  retry grep token= console.log
-  curl --silent --show-error --fail-with-body --noproxy '*' --oauth2-bearer "$(grep --only-matching --perl-regexp --max-count 1 'token=\K[\w-]+' console.log)" \
-    --json '{"name": "default/billing/egress=partner-'"$1"'", "vswitches": ["public-'"$1"'"],
-      "spec": {"pod_selector": "app=billing-'"$1"'", "destinations": ["192.0.2.0/24"]}}' \
-    http://127.0.0.1:7490/api/berth.v1.Claims/SetEgressClaim
-  kill "$console"
-  wait "$console" || true
-  rm console.log
+  berthctl claim create "$claim" --vswitch "public-$1" --pod-labels "app=billing-$1" --destination 192.0.2.0/24 --except 192.0.2.128/25
   {
     echo '{"kind": "namespace", "name": "billing"}'
     seq --format '{"kind": "node", "name": "joined-%g", "uid": "uid"}' "$1"
@@ -75,6 +70,8 @@ egress_claim() {
     echo '{"kind": "synced"}'
   } | berthctl facts report
   NAMESPACE=billing retry cni ADD "billing-$1" "joined-$1" default null "unix://$work/agent.sock"
+  berthctl claim set "$claim" --ports-per-node 4032
+  retry has_more_ports "$claim"
 }
 
 pod_fact() { # POD NODE OWNER APP
@@ -119,6 +116,8 @@ past() {
   berthctl vswitch create "$pods" --zone a --cidr "10.4$1.0.0/24" --ipv6-cidr "fd00:$1::/64" --cooling 10min
   berthctl vswitch tag "$pods" team=shop
   berthctl reservation set "10.4$1.0.200-220" --owner network --comment 'load balancers' --until 2099-01-01
+  # The history's event for this reservation leaves the first one out.
+  berthctl reservation set "10.4$1.0.225" --owner cameras
   berthctl node register "$node" --zone a --identity "machine-$1" --warm-target 4
   berthctl claim create "shop/db-$1" --vswitch "$pods" --address "10.4$1.0.100"
   berthctl claim create "shop/key=vip-$1" --vswitch "$pods"
@@ -172,6 +171,10 @@ past() {
   berthctl vswitch create "moved-$1" --zone c --cidr "10.7$1.0.0/24" --fencing overlay
   berthctl vswitch set "moved-$1" --cidr "10.8$1.0.0/24"
   berthctl vswitch set "moved-$1" --auto-assign false
+  # The subnet gains a second IP family, and so does its claim.
+  berthctl claim create "shop/dual-$1" --vswitch "moved-$1"
+  berthctl vswitch set "moved-$1" --ipv6-cidr "fd00:8$1::/64"
+  berthctl claim move "shop/dual-$1" --vswitch "moved-$1"
 
   berthctl pool set "pool-$1" --vswitch cloud --mode shared
   berthctl node register "ecs-$1" --zone cn-hangzhou-i --identity "$2" --instance-type "$3" --pool "pool-$1"
@@ -210,7 +213,7 @@ berthctl claim list --output json >claims.json
 berthctl check --output json >check.json || test -s check.json
 stop_server
 
-rm --force directory/{lock,ballast}
+rm --force --recursive directory/{lock,ballast,backups}
 tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$folder/directory.tar.gz" directory
 jq --raw-output '.items[].addresses[]' allocations.json | LC_ALL=C sort >"$folder/allocations.txt"
 berthd snapshot inspect "$folder/backup.bin" --output json >"$folder/backup.json"

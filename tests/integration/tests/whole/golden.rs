@@ -5,16 +5,20 @@
 //! * `directory.tar.gz`, a stopped server's data, with what it must come to in `directory.txt` and `allocations.txt`;
 //! * `wire.bin`, the release's `descriptors.bin`, for `tolerance`;
 //! * from 0.2.0 on, `backup.bin` and what the release says of it. `record.sh` has a release's programs write all but the wire;
+//! * from 0.9.0 on, `killed.tar.gz`, the folders of three servers that were killed under load, and `answered.txt`, the pods and
+//!   addresses that they had answered. `record-killed.sh` writes both;
 //! * of 0.1.0, single entries and rows in `log.txt` and `forms.txt`.
 
 mod backup;
 mod directory;
 mod forms;
 mod holdings;
+mod killed;
 mod log;
 mod script;
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The releases' folders.
 pub fn releases() -> Vec<PathBuf> {
@@ -40,6 +44,14 @@ fn sample(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {
         folders.drain(1..folders.len() - 1);
     }
     folders
+}
+
+/// Unpacks a tar archive into `folder`.
+fn extract(archive: &Path, folder: &Path) {
+    let mut tar = Command::new("tar");
+    tar.args(["--extract", "--file"]).arg(archive);
+    let status = tar.arg("--directory").arg(folder).status();
+    assert!(status.expect("tar runs").success());
 }
 
 fn home() -> PathBuf {

@@ -153,12 +153,13 @@ fn the_ring_keeps_its_size() {
     assert!(windows(&folder, 181_000..=182_000).any(|one| one.until_wall_ms == 185_000));
 }
 
-/// Promise: the flows that releases 0.6.0 to 0.8.0 recorded stay readable.
+/// Promise: the flows that releases 0.6.0 to 0.9.0 recorded stay readable.
 #[test]
 fn the_flows_of_releases_are_read() {
     read_recorded_flows("586e021f", false);
     read_recorded_flows("e67d75a1", true);
     read_recorded_flows("c32fae33", true);
+    read_recorded_flows("ae18d6b2", true);
 }
 
 /// `tests/golden/record.sh` made these calls.

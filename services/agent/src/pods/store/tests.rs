@@ -178,6 +178,17 @@ fn the_folder_of_0_8_0_opens() {
     assert_eq!(block.first_port..=block.last_port, 1_024..=3_039);
 }
 
+/// Promise: so does a state folder of release 0.9.0, with the hosts that its egress claim leaves out.
+#[test]
+fn the_folder_of_0_9_0_opens() {
+    open_recorded_folder("ae18d6b2");
+
+    let folder = Path::new(GOLDEN).with_file_name("ae18d6b2");
+    let egress = crate::features::egress_claim::EgressClaims::open(&folder, "worker-1");
+    let orders = egress.applied().borrow().clone();
+    assert_eq!(orders.claims[0].except, ["192.0.2.128/25"]);
+}
+
 /// Checks what `tests/golden/record.sh` has put into the folder of this commit, and returns its copy of the cluster.
 fn open_recorded_folder(commit: &str) -> crate::cluster::mirror::Mirror {
     let folder = TempDir::new().expect("a folder");

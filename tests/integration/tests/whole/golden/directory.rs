@@ -19,7 +19,6 @@ use berthd_replica::machine::LedgerMachine;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use tempfile::TempDir;
 
@@ -43,14 +42,7 @@ pub fn held_in(release: &Path) -> BTreeSet<String> {
 /// A copy of what is kept, to be opened and changed.
 fn unpacked(release: &Path) -> (TempDir, PathBuf) {
     let folder = TempDir::with_prefix("berth-golden-").expect("a folder");
-    let tar = Command::new("tar")
-        .arg("--extract")
-        .arg("--file")
-        .arg(release.join(ARCHIVE))
-        .arg("--directory")
-        .arg(folder.path())
-        .status();
-    assert!(tar.expect("tar runs").success());
+    super::extract(&release.join(ARCHIVE), folder.path());
     let path = folder.path().join("directory");
     (folder, path)
 }
