@@ -137,15 +137,12 @@ impl Progress {
         }
     }
 
-    /// Waits until `revision` is durable. Returns false if the channel that reports progress closes
-    /// first.
+    /// Waits until `revision` is durable. Returns false if the writer stops first.
     pub async fn wait_until_durable(&self, revision: Revision) -> bool {
         let _waiter = Waiter::new(self);
         let mut through = self.through.subscribe();
-        through
-            .wait_for(|through| *through >= revision)
-            .await
-            .is_ok()
+        let ended = through.wait_for(|through| *through >= revision || self.state().closed);
+        ended.await.is_ok_and(|through| *through >= revision)
     }
 
     /// Records that the events of `groups` more revisions are waiting to be written. If more than
@@ -173,10 +170,12 @@ impl Progress {
         self.through.send_replace(through);
     }
 
-    /// Records that the writer has stopped, so that the raft thread no longer blocks in `add`.
+    /// Records that the writer has stopped, so that nobody waits for it in `add` or
+    /// `wait_until_durable` any more.
     pub(super) fn close(&self) {
         self.state().closed = true;
         self.changed.notify_all();
+        self.through.send_modify(|_| {});
     }
 
     fn state(&self) -> MutexGuard<'_, ProgressState> {
@@ -198,5 +197,28 @@ impl<'a> Waiter<'a> {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         self.0.waiters.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    /// Promise: a query stops waiting for a revision when the history's writer stops. Controls: it
+    /// waits until then, and what was written stays readable.
+    #[test]
+    fn nobody_waits_for_a_stopped_writer() {
+        let progress = Progress::new(Revision(1));
+        let context = &mut Context::from_waker(Waker::noop());
+        let mut waiting = pin!(progress.wait_until_durable(Revision(2)));
+        assert_eq!(waiting.as_mut().poll(context), Poll::Pending);
+        progress.close();
+        assert_eq!(waiting.poll(context), Poll::Ready(false));
+        for (revision, is_durable) in [(1, true), (2, false)] {
+            let later = pin!(progress.wait_until_durable(Revision(revision)));
+            assert_eq!(later.poll(context), Poll::Ready(is_durable));
+        }
     }
 }
