@@ -1,5 +1,6 @@
 //! Plays one script, and checks the promise of progress.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use berth_operator_planner::{Finding, Fix, Obstacle, SERVERS};
@@ -149,7 +150,7 @@ impl Run {
         let mut has_relapsed = false;
         loop {
             let began_s = self.world.now_s;
-            if !self.wait(FINDING_WITHIN_S, is_serving)? && !self.give_operator_a_node()? {
+            if !self.wait_for_leader_or_command()? && !self.give_operator_a_node()? {
                 let finding = self.world.etcd.berth.finding.clone();
                 let finding =
                     finding.ok_or("no finding: there is no leader, and nothing says why")?;
@@ -169,7 +170,8 @@ impl Run {
                     findings.push(finding);
                     continue;
                 }
-                if !self.wait(LEADER_WITHIN_S - FINDING_WITHIN_S, is_serving)? {
+                let left_s = (began_s + LEADER_WITHIN_S).saturating_sub(self.world.now_s);
+                if !self.wait(left_s, is_serving)? {
                     let finding = &self.world.etcd.berth.finding;
                     return Err(format!(
                         "no leader: no command was named in time, and now the finding is {finding:?}"
@@ -192,6 +194,31 @@ impl Run {
                 }
             }
         }
+    }
+
+    /// Waits for a leader for as long as a finding may take to name a command. Returns true if a
+    /// leader serves.
+    ///
+    /// While the operator replaces a server's pod, it withdraws the command until the new pod has
+    /// reported its disk. If the time ends at that moment, a command that was named in time has as
+    /// long as a restart takes to come back.
+    fn wait_for_leader_or_command(&mut self) -> Result<bool, String> {
+        let is_serving = |world: &World| !berthd::serving(world).is_empty();
+        let has_command = |world: &World| {
+            let finding = world.etcd.berth.finding.as_ref();
+            finding.is_some_and(|own| !own.fixes.is_empty())
+        };
+        let was_named = Cell::new(false);
+        self.wait(FINDING_WITHIN_S, |world| {
+            was_named.set(was_named.get() || has_command(world));
+            is_serving(world)
+        })?;
+        if was_named.get() {
+            self.wait(RESTARTED_WITHIN_S, |world| {
+                is_serving(world) || has_command(world)
+            })?;
+        }
+        Ok(is_serving(&self.world))
     }
 
     /// Makes one node usable if no operator can run, as `kubectl berth check` advises then. Returns
