@@ -177,7 +177,7 @@ backup:
   enabled: true
   intervalSeconds: 21600
   keep: 8                          # backups per server, while the disk has room
-  # Backup directory on each server's node, unless s3.url or claim is set. With server.storageClass, you must set one of those two.
+  # Backup directory on each server's node, unless s3.url or claim is set. With server.storageClass, each server uses its volume.
   hostPath: /var/lib/berth-backups
   # A ReadWriteMany PersistentVolumeClaim in this namespace. It must work even while new pods cannot get addresses.
   claim: ""

@@ -21,9 +21,10 @@
 {{- if not $backup.enabled }}
 {{- else if $s3.url }}
 {{- $_ := set $backup "to" $s3.url }}
-{{- else if or $backup.claim (not .Values.server.storageClass) }}
-{{- /* With a storage class the servers are not root, and could not write into a folder of the node. */}}
+{{- else }}
 {{- $_ := set $backup "to" "/var/backups/berth" }}
+{{- /* With a storage class the servers are not root, and could not write into a folder of the node. */}}
+{{- $_ := set $backup "isOnDataVolume" (and (not $backup.claim) (not (empty .Values.server.storageClass))) }}
 {{- end }}
 {{- toJson $backup }}
 {{- end }}
@@ -46,19 +47,23 @@
 {{- with $backup.s3.region }}
 - {name: AWS_REGION, value: {{ quote . }}}
 {{- end }}
+{{- else }}
+- {name: BERTH_BACKUP_IN_DATA_DIR, value: "false"}
 {{- end }}
 {{- end }}
 
 {{- define "berth.backupMount" -}}
 {{- $backup := include "berth.backup" . | fromJson }}
-{{- if hasPrefix "/" $backup.to }}
+{{- if $backup.isOnDataVolume }}
+- {name: data, mountPath: {{ $backup.to }}, subPath: backups}
+{{- else if hasPrefix "/" $backup.to }}
 - {name: backups, mountPath: {{ $backup.to }}}
 {{- end }}
 {{- end }}
 
 {{- define "berth.backupVolume" -}}
 {{- $backup := include "berth.backup" . | fromJson }}
-{{- if not (hasPrefix "/" $backup.to) }}
+{{- if or $backup.isOnDataVolume (not (hasPrefix "/" $backup.to)) }}
 {{- else if $backup.claim }}
 - {name: backups, persistentVolumeClaim: {claimName: {{ quote $backup.claim }}}}
 {{- else }}

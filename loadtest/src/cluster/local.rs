@@ -188,6 +188,9 @@ impl Server {
             .env_clear()
             .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.args(["--bootstrap", "--ballast-mib=0", "--name", &own.name]);
+        // A server makes its first backup within seconds, and the next after hours. That one would
+        // distort a short measurement.
+        command.env("BERTH_BACKUP_IN_DATA_DIR", "false");
         command.arg("--data-dir").arg(folder.join(&own.name));
         command.arg(format!("--listen-client={}", own.client.address));
         command.arg(format!("--listen-peer={}", own.peer.address));

@@ -4,12 +4,14 @@
 //! It knows nothing of the raft log, the ledger or the Kubernetes API. Only the `folder` module
 //! accesses files.
 
+mod backup_contents;
 mod choose;
 mod disk;
 pub mod folder;
 pub mod published;
 mod summary;
 
+pub use backup_contents::BackupContents;
 pub use choose::{Candidate, Lineage, Plan, choose, latest};
 pub use disk::{Disk, State};
 pub use folder::Folder;

@@ -194,9 +194,9 @@ impl Config {
             .find(|member| member.name == name.as_str());
         let listeners =
             listeners::listeners(&options, listed, client_tls.is_some(), peer_tls.is_some())?;
+        let data_directory = start::data_directory(&options, flags)?;
         Ok(Self {
             name,
-            data_directory: start::data_directory(&options, flags)?,
             start: start::start(&options, flags)?,
             start_if_empty: start::if_empty(&options, flags)?,
             bootstrap_file: flags.bootstrap_file.clone(),
@@ -219,7 +219,8 @@ impl Config {
             ballast_mib: options.ballast_mib.unwrap_or(options::BALLAST_MIB),
             disk_low_mib: options.disk_low_mib.unwrap_or(options::DISK_LOW_MIB),
             retention: retention(&options),
-            backups: backup::schedule(&options)?,
+            backups: backup::schedule(&options, &data_directory)?,
+            data_directory,
             cloud: cloud(&options)?,
             cloud_rates: cloud_rates(&options)?,
             default_pool: default_pool(&options)?,
@@ -253,6 +254,7 @@ impl Config {
             disk_low_mib: Some(self.disk_low_mib),
             history_days: Some(self.retention.age.map_or(0, |age| age.as_secs() / DAY_S)),
             history_mib: Some(self.retention.bytes.map_or(0, |bytes| bytes >> 20)),
+            backup_in_data_dir: Some(true),
             backup_interval_s: self.backups.as_ref().map(|backups| backups.interval_s),
             backup_keep: self.backups.as_ref().map(|backups| backups.keep),
             hold_cluster_version: self.hold.at.map(|at| at.0),

@@ -11,6 +11,7 @@
 //!            events/           the history
 //!            log.witness       the number of the log's last acknowledged write
 //!            events.witness    the same for the history
+//!            backups/          the default place for scheduled backups; not part of the store
 //! ```
 
 mod ballast;
@@ -32,6 +33,9 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The folder for scheduled backups. It is not part of the store, so it stays in place when the
+/// store's files are moved into a subfolder.
+pub const BACKUPS: &str = "backups";
 const CREATING: &str = "creating";
 const LOG: &str = "log";
 const HISTORY: &str = "events";
@@ -357,6 +361,7 @@ fn set_contents_aside(path: &Path) -> Result<PathBuf, Error> {
         let name = entry.file_name();
         let keeps_its_place = name.to_string_lossy().starts_with(SET_ASIDE)
             || name == lock::FILE
+            || name == BACKUPS
             || name == "lost+found";
         if !keeps_its_place {
             let target = aside.join(&name);

@@ -9,6 +9,7 @@
 //! can safely be repeated. An annotation on the StatefulSet tells a later run whether that point
 //! has been passed.
 
+mod backups;
 mod copy;
 mod lock;
 pub mod recover;
@@ -71,7 +72,8 @@ struct Source {
     arguments: Vec<String>,
     /// The node on which that command must run, if the backup is stored on only one node.
     node: Option<String>,
-    /// For a recovery, the volume or directory that holds the surviving server's data.
+    /// The volume or directory that holds the surviving server's data, or the volume with the
+    /// backup.
     survivor: Option<String>,
     /// True if the new cluster should use the claims and settings from this source. Otherwise, the
     /// operator's copy of them in Kubernetes is applied on top if it is newer.

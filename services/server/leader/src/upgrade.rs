@@ -23,6 +23,9 @@ use tracing::info;
 /// How often the leader checks whether the cluster version can be raised. Each check is one short
 /// query on the raft thread.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an administrator's request to raise the version waits for a missing backup. A client's
+/// default deadline is longer.
+const BACKUP_WAIT: Duration = Duration::from_secs(5);
 
 /// Raises the cluster version automatically after an upgrade. It runs on every replica, but only
 /// acts on the leader.
@@ -36,6 +39,8 @@ pub struct Raiser {
 /// A snapshot of the state that decides whether the cluster version can be raised.
 struct UpgradeState {
     leads: bool,
+    /// True if the ledger has no vSwitch. No backup is made of such a ledger.
+    is_empty: bool,
     members: Vec<MemberView>,
     /// The nodes that have ever had an agent. Empty if there is no higher version to raise to.
     nodes: BTreeSet<NodeName>,
@@ -122,6 +127,10 @@ impl Raiser {
         };
         let left = self.hold.delay.saturating_sub(now.duration_since(since));
         if left.is_zero() {
+            let gate = self.versions.backup_gate();
+            if !state.is_empty && !gate.is_open(self.versions.current()) {
+                return Err(Wait::Backup { to });
+            }
             return Ok(Some(to));
         }
         // Round up, so that the message never reads "in 0 s" while there is still time left.
@@ -170,7 +179,7 @@ impl Raiser {
 }
 
 /// Raises the cluster version at an administrator's request, without a waiting period. Fails unless
-/// every member supports that version.
+/// every member supports that version, and the leader has a backup at the current one.
 pub async fn raise_now(
     backend: &Backend,
     proposal: Proposal,
@@ -194,6 +203,12 @@ pub async fn raise_now(
         };
         if let Some(why) = cannot {
             let reason = format!("not every member supports cluster version {to}: {why}");
+            let field = "to";
+            return Err(Failure::Refused(Refusal::Invalid { field, reason }));
+        }
+        let gate = versions.backup_gate();
+        if !state.is_empty && !gate.try_open(versions.current(), BACKUP_WAIT).await {
+            let reason = format!("{}; then try again", Wait::Backup { to });
             let field = "to";
             return Err(Failure::Refused(Refusal::Invalid { field, reason }));
         }
@@ -221,6 +236,7 @@ fn read_upgrade_state(ledger: &Ledger, status: &Status) -> UpgradeState {
     };
     UpgradeState {
         leads: status.role.leads() && status.role.ready,
+        is_empty: ledger.vswitches().next().is_none(),
         members: lists.into_iter().flatten().map(seen).collect(),
         nodes: if ledger.version() < supported_versions().highest {
             agents::nodes(ledger)

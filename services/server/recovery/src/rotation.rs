@@ -5,20 +5,22 @@
 //! is kept. The two newest backups keep their history, so that it survives even if one of the two
 //! files is damaged.
 //!
-//! The newest intact backup is never changed or deleted until a new one has been stored.
+//! The newest intact backup is never deleted until a new one has been stored. Backups of other
+//! ledgers, and the last backup from before each upgrade, are never deleted at all.
 
+mod owned;
 mod room;
+
+pub use owned::{Owned, Stage, find_owned, last_before_upgrades};
 
 use crate::archive::{self, Archive, Name};
 use berth_client::chain;
-use berth_domain::id::Revision;
 use berthd_replica::backup::{self, Source};
 use berthd_replica::failure::Failure;
-use berthd_replica::history::Reader;
 use room::DiskSpace;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
@@ -48,6 +50,8 @@ pub struct Rotation {
     /// The path of the temporary file in which a backup is written and verified.
     pub partial: PathBuf,
     pub reserve_min_bytes: u64,
+    /// The server's data directory. Backups on the same disk must leave room for it to grow.
+    pub data_directory: PathBuf,
 }
 
 /// This server's existing backups, classified before a new one is written.
@@ -61,20 +65,17 @@ struct Older {
 
 impl Rotation {
     /// Writes a new backup under `name`. Older backups are deleted, or have their history removed
-    /// to save space. `own` lists this server's existing backups, oldest first.
-    pub async fn add(&self, own: Vec<Name>, source: Source, name: &Name) -> Result<(), Error> {
-        let mut older = self.classify_backups(own, name.saved_s);
+    /// to save space. `own` lists this server's existing backups of this ledger.
+    pub async fn add(&self, own: Vec<Owned>, source: Source, name: &Name) -> Result<(), Error> {
+        let kept = last_before_upgrades(&own, &Stage::current(&source.ledger));
+        let names = own.into_iter().map(|backup| backup.name).collect();
+        let mut older = self.classify_backups(names, name.saved_s);
+        older.deletable.retain(|name| !kept.contains(name));
         // Delete surplus backups before writing, so that lowering `backup_keep` frees space even on
         // a full disk.
         self.prune(&mut older.deletable, self.keep - 1).await;
-        if source.is_compact {
-            for name in &older.deletable {
-                if let Err(error) = self.trim(name, &source.history).await {
-                    warn!(reason = chain(&error), %name, "cannot take the history out of an older backup; new backups continue");
-                }
-            }
-        }
-        let saved = self.save(source, name, &mut older).await;
+        let with_history = self.trim_older(&older, &kept, &source).await;
+        let saved = self.save(source, with_history, name, &mut older).await;
         // Remove the temporary file. Ignore errors, because a successful backup to a folder has
         // already renamed it.
         drop(fs::remove_file(&self.partial));
@@ -82,9 +83,10 @@ impl Rotation {
         // Now that the new backup is stored, the previous one may be deleted too. But if both were
         // made in the same second and at the same revision, they have the same name. The new backup
         // has then overwritten the previous one, and must not be deleted.
+        let is_deletable = |sound: &Name| sound != name && !kept.contains(sound);
         older
             .deletable
-            .extend(older.newest_intact.filter(|sound| sound != name));
+            .extend(older.newest_intact.filter(is_deletable));
         self.prune(&mut older.deletable, self.keep - 1).await;
         Ok(())
     }
@@ -142,16 +144,61 @@ impl Rotation {
         file.map_err(archive::Error::disk("create", &self.partial))
     }
 
-    async fn trim(&self, name: &Name, history: &Reader) -> Result<(), Error> {
-        let revision = Revision(name.revision);
-        let part = self.archive.ledger_part(name).await?;
-        let chain = history.chain_at(revision).await?;
-        // Remove the history only if this server's history continues it. The backup could be from
-        // an earlier installation with the same cluster and server names. That installation's
-        // history exists only in its backups, and must be kept.
-        let is_ours =
-            |its: &[u8]| revision < history.floor() || chain.is_some_and(|ours| ours.0 == its);
-        let Some(bytes) = part.without_history(is_ours)? else {
+    /// Removes the history from older backups, as far as they do not need it or the disk is short
+    /// of space. Returns false if the new backup must do without the history too.
+    ///
+    /// That happens only on the disk of the data directory. Losing that disk loses the backups
+    /// anyway, and copies of the history must not take the space that the server needs.
+    async fn trim_older(&self, older: &Older, kept: &[Name], source: &Source) -> bool {
+        // The releases of older cluster versions cannot read a backup without a history.
+        if !source.is_compact {
+            return true;
+        }
+        let is_spare = |name: &&Name| Some(*name) != older.newest_intact.as_ref();
+        // The backup from before the latest upgrade keeps its history while there is room, because
+        // the older release cannot take the history from a newer backup.
+        let (earlier, latest) = kept.split_at(kept.len().saturating_sub(1));
+        self.trim_all(older.deletable.iter().chain(earlier).filter(is_spare))
+            .await;
+        let has_room = || {
+            let room = self.disk_space();
+            let history_bytes = source.history.store.size_bytes();
+            let reserve_bytes = room.reserve_bytes(history_bytes);
+            room.free_bytes >= reserve_bytes.saturating_add(history_bytes)
+        };
+        if self.archive.folder().is_some() && !has_room() {
+            self.trim_all(latest.iter().filter(is_spare)).await;
+        }
+        if !self.is_on_data_disk() || has_room() {
+            return true;
+        }
+        self.trim_all(older.newest_intact.iter()).await;
+        if has_room() {
+            return true;
+        }
+        warn!(
+            "the data directory's disk has no room for a copy of the history, so this backup has only the ledger; to keep the history \
+             too, store the backups elsewhere, or lower history_mib"
+        );
+        false
+    }
+
+    fn is_on_data_disk(&self) -> bool {
+        let device = |path: &Path| fs::metadata(path).ok().map(|folder| folder.dev());
+        let own = self.archive.folder().and_then(device);
+        own.is_some() && own == device(&self.data_directory)
+    }
+
+    async fn trim_all(&self, names: impl Iterator<Item = &Name>) {
+        for name in names {
+            if let Err(error) = self.trim(name).await {
+                warn!(reason = chain(&error), %name, "cannot take the history out of an older backup; new backups continue");
+            }
+        }
+    }
+
+    async fn trim(&self, name: &Name) -> Result<(), Error> {
+        let Some(bytes) = self.archive.ledger_part(name).await?.without_history()? else {
             return Ok(());
         };
         let room = self.disk_space();
@@ -165,7 +212,13 @@ impl Rotation {
         Ok(self.archive.put(&self.partial, name).await?)
     }
 
-    async fn save(&self, source: Source, name: &Name, older: &mut Older) -> Result<(), Error> {
+    async fn save(
+        &self,
+        source: Source,
+        with_history: bool,
+        name: &Name,
+        older: &mut Older,
+    ) -> Result<(), Error> {
         let factor = if source.is_compact { 1 } else { PLAIN_FACTOR };
         let last_bytes = older
             .newest_intact
@@ -178,7 +231,11 @@ impl Rotation {
         let mut file = self.create_partial()?;
         let room = self.disk_space();
         let mut written_bytes = 0;
-        let mut frames = backup::frames(source);
+        let mut frames = if with_history {
+            backup::frames(source)
+        } else {
+            backup::frames_without_history(source)
+        };
         while let Some(next) = frames.recv().await {
             let bytes = next?.bytes;
             let total_bytes = expected_bytes.max(written_bytes + bytes.len() as u64);

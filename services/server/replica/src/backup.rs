@@ -9,12 +9,14 @@ pub mod copy;
 mod error;
 mod frame;
 mod maker;
+mod outline;
 mod reader;
 mod trim;
 
 pub(crate) use contents::Contents;
 pub use contents::{VSwitchSummary, format_timestamp, vswitches};
 pub use error::Error;
-pub use maker::{BackupPiece, Source, frames};
+pub use maker::{BackupPiece, Source, frames, frames_without_history};
+pub use outline::Outline;
 pub use reader::{Backup, History, read, verify, verify_checksums};
 pub use trim::LedgerPart;

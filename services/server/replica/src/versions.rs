@@ -5,6 +5,10 @@
 //! ledger stores only the cluster version, not these ranges. A range changes whenever the member's
 //! program is replaced, so only the member's own report is reliable.
 
+mod backup_gate;
+
+pub use backup_gate::BackupGate;
+
 use crate::journal::{Journal, Propose};
 use crate::request::proposal;
 use berth_actors::{Address, Reply};
@@ -38,6 +42,7 @@ struct Shared {
     /// A lock that keeps new members from joining while the cluster version is being raised. It is
     /// held from the check of all members' supported versions until the raise is complete.
     joining: tokio::sync::Mutex<()>,
+    backup_gate: BackupGate,
 }
 
 /// The error for a member whose program does not support the current cluster version.
@@ -118,6 +123,12 @@ pub enum Wait {
         to: ClusterVersion,
         seconds: u64,
     },
+    /// The leader has no backup from which the older release could be restored.
+    #[error(
+        "cluster version {to} waits until the leader has a backup from before it. None is made during a recovery. If the wait lasts, look \
+         for `the scheduled backup failed` in the leader's log, which names the cause"
+    )]
+    Backup { to: ClusterVersion },
     /// The option `hold_cluster_version` keeps the cluster at a lower version.
     #[error(
         "the option hold_cluster_version keeps the cluster version at {at}, although all members support {to}; remove the option and restart \
@@ -165,6 +176,7 @@ impl Versions {
                 upgraded_agents: Mutex::default(),
                 waits_for: Mutex::default(),
                 joining: tokio::sync::Mutex::default(),
+                backup_gate: BackupGate::default(),
             }),
         }
     }
@@ -250,6 +262,10 @@ impl Versions {
             }
             *waits = what;
         }
+    }
+
+    pub fn backup_gate(&self) -> &BackupGate {
+        &self.shared.backup_gate
     }
 
     /// Acquires the lock that keeps a new member from joining while the cluster version is being

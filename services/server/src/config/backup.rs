@@ -1,7 +1,9 @@
 //! Validates the options for scheduled backups.
 
 use super::{Error, Options, positive, refuse};
+use berth_store::directory::BACKUPS;
 use berthd_recovery::archive::Location;
+use std::path::Path;
 
 /// The default interval between backups. It can be long, because little is lost by restoring an old
 /// backup. The nodes report their current pods after a restore, so only recent history and changes
@@ -21,27 +23,40 @@ pub struct BackupSchedule {
     pub keep: u64,
 }
 
-pub(super) fn schedule(options: &Options) -> Result<Option<BackupSchedule>, Error> {
+/// Returns the schedule, or `None` if backups are switched off.
+pub(super) fn schedule(
+    options: &Options,
+    data_directory: &Path,
+) -> Result<Option<BackupSchedule>, Error> {
     let interval_s = options.backup_interval_s;
     let keep = options.backup_keep;
-    let Some(text) = options.backup_to.as_deref().filter(|text| !text.is_empty()) else {
-        return match interval_s.or(keep) {
-            None => Ok(None),
-            Some(_) => Err(refuse(
+    let default_folder = data_directory.join(BACKUPS);
+    let location = match options.backup_to.as_deref().filter(|text| !text.is_empty()) {
+        Some(text) => text
+            .parse()
+            .map_err(|reason: String| refuse("backup_to", reason))?,
+        None if options.backup_in_data_dir.unwrap_or(true) => {
+            Location::Path(default_folder.clone())
+        }
+        None if interval_s.or(keep).is_none() => return Ok(None),
+        None => {
+            return Err(refuse(
                 "backup_to",
-                "missing, but backup_interval_s and backup_keep require it; set it to a directory or s3://BUCKET/PREFIX",
-            )),
-        };
+                "missing, but backup_interval_s and backup_keep require it while backup_in_data_dir is false; set it to a directory or \
+                 s3://BUCKET/PREFIX",
+            ));
+        }
     };
-    let location = text
-        .parse()
-        .map_err(|reason: String| refuse("backup_to", reason))?;
-    if let (Location::Path(folder), Some(data)) = (&location, &options.data_dir)
-        && folder.starts_with(data)
+    if let Location::Path(folder) = &location
+        && folder.starts_with(data_directory)
+        && *folder != default_folder
     {
         return Err(refuse(
             "backup_to",
-            "must not be inside the data directory, where the backups would be lost with the data; choose another directory",
+            format!(
+                "must not be inside the data directory, except as {}; choose another directory",
+                default_folder.display()
+            ),
         ));
     }
     Ok(Some(BackupSchedule {

@@ -154,9 +154,13 @@ pub struct Options {
     #[arg(long, env = "BERTH_HISTORY_MIB")]
     pub history_mib: Option<u64>,
     /// Where to store scheduled backups: a directory, or s3://BUCKET/PREFIX with credentials and
-    /// endpoint in the AWS_* variables [default: no backups]
+    /// endpoint in the AWS_* variables [default: the folder "backups" in the data directory]
     #[arg(long, env = "BERTH_BACKUP_TO")]
     pub backup_to: Option<String>,
+    /// Store backups in the data directory if --backup-to is not set; with false, such a server
+    /// makes no backups [default: true]
+    #[arg(long, env = "BERTH_BACKUP_IN_DATA_DIR", num_args = 0..=1, default_missing_value = "true")]
+    pub backup_in_data_dir: Option<bool>,
     /// Seconds between two backups [default: 21600]
     #[arg(long, env = "BERTH_BACKUP_INTERVAL_S")]
     pub backup_interval_s: Option<u64>,

@@ -11,7 +11,7 @@ use berth_domain::Ledger;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_leader::{Backend, Reads, StaleBackups};
 use berthd_recovery::archive::{self, Archive, Name};
-use berthd_recovery::rotation::{Error, Rotation};
+use berthd_recovery::rotation::{Error, Rotation, Stage, find_owned, last_before_upgrades};
 use berthd_replica::backup::Source;
 use berthd_replica::failure::Failure;
 use std::fs;
@@ -21,8 +21,8 @@ use tracing::{debug, info, warn};
 /// How often the scheduler checks whether a backup is due. It does not simply sleep until the next
 /// backup, because the due time depends on the wall clock, which may jump.
 const CHECK_INTERVAL_S: u64 = 10;
-/// How long to wait before retrying a failed backup, unless the backup interval is shorter.
-const RETRY_AFTER_S: u64 = 300;
+/// The longest pause before a failed backup is retried. The pause doubles with each failure.
+const RETRY_AFTER_MAX_S: u64 = 300;
 /// The amount added to the backup thread's nice value, to lower its priority.
 const NICE: i32 = 10;
 
@@ -31,16 +31,17 @@ struct Scheduler {
     rotation: Rotation,
     reads: Reads,
     /// A template for the names of this server's backups. Only the cluster id and the server name
-    /// are set, which is enough to recognize those backups.
+    /// are set.
     own: Name,
     last: LastBackup,
-    /// The time of this server's newest backup, in seconds since 1970. `None` until one has been
-    /// found or made.
+    /// The time of this server's newest backup of this ledger, in seconds since 1970. `None` until
+    /// one has been found or made.
     newest_s: Option<u64>,
     stale: StaleBackups,
 }
 
-/// Starts the backup thread if backups are configured. The thread runs until the process exits.
+/// Starts the backup thread unless backups are switched off. The thread runs until the process
+/// exits.
 pub(super) fn start(
     config: &Config,
     cluster: &str,
@@ -53,10 +54,12 @@ pub(super) fn start(
     let own = Name::new(0, 0, cluster, config.name.as_str());
     let folder = archive.folder().unwrap_or(&config.data_directory);
     let last = LastBackup::new(schedule.interval_s);
+    backend.reads.versions().backup_gate().require_backup();
     let scheduler = Scheduler {
         rotation: Rotation {
             partial: folder.join(format!("backup-of-{}.partial", own.server)),
             reserve_min_bytes: config.disk_low_mib.saturating_mul(2 << 20),
+            data_directory: config.data_directory.clone(),
             keep: schedule.keep,
             archive,
         },
@@ -87,15 +90,19 @@ pub(super) fn start(
 impl Scheduler {
     async fn run(mut self) {
         let interval_s = self.schedule.interval_s;
+        let versions = self.reads.versions().clone();
+        let gate = versions.backup_gate();
+        let mut pause_s = CHECK_INTERVAL_S;
         loop {
-            let mut pause_s = CHECK_INTERVAL_S;
-            if is_due(self.newest_s, now_s(), interval_s) {
+            if is_due(self.newest_s, now_s(), interval_s) || !gate.is_open(versions.current()) {
                 let failure = self.attempt().await.err();
                 if let Some(error) = &failure {
                     let reason = chain(error);
                     let to = &self.schedule.location;
                     warn!(reason, %to, "the scheduled backup failed; trying again");
-                    pause_s = RETRY_AFTER_S;
+                    pause_s = RETRY_AFTER_MAX_S.min(2 * pause_s);
+                } else {
+                    pause_s = CHECK_INTERVAL_S;
                 }
                 // Report the backups as stale only after two intervals. A single missed backup may
                 // be due to a brief outage of the bucket.
@@ -104,41 +111,55 @@ impl Scheduler {
                 self.stale
                     .set_own(is_stale.then_some(self.newest_s.unwrap_or(0)));
             }
-            tokio::time::sleep(Duration::from_secs(pause_s.min(interval_s))).await;
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_secs(pause_s.min(interval_s))) => {}
+                () = gate.wait_for_request() => {}
+            }
         }
     }
 
-    /// Makes a backup, unless the storage already has a recent one from before a restart.
+    /// Makes a backup, unless the storage already has a recent one of this ledger, made by this
+    /// release at the current cluster version.
     async fn attempt(&mut self) -> Result<(), Error> {
         let archive = &self.rotation.archive;
         if let Some(folder) = archive.folder() {
             fs::create_dir_all(folder).map_err(archive::Error::disk("create", folder))?;
         }
         let all = archive.list().await?.into_iter();
-        let (own, mut others): (Vec<_>, Vec<_>) =
-            all.partition(|name| name.is_from_same_server(&self.own));
-        let times = own.iter().map(|name| name.saved_s);
-        self.set_newest(times.filter(|saved_s| *saved_s <= now_s()).max());
-        if !is_due(self.newest_s, now_s(), self.schedule.interval_s) {
-            return Ok(());
-        }
         let Some(source) = self.source().await? else {
             return Ok(());
         };
-        let name = Name {
-            saved_s: now_s(),
-            revision: source.ledger.revision().0,
-            ..self.own.clone()
-        };
-        others.retain(|other| self.is_abandoned(other, &source.ledger));
-        self.rotation.add(own, source, &name).await?;
-        self.rotation.prune(&mut others, 0).await;
-        self.set_newest(Some(name.saved_s));
-        info!(%name, to = %self.schedule.location, "made and verified a backup");
+        let (own, mut others): (Vec<_>, Vec<_>) =
+            all.partition(|name| name.is_from_same_server(&self.own));
+        let own = find_owned(archive, own, &source).await?;
+        let stage = Stage::current(&source.ledger);
+        let version = source.ledger.version();
+        let newest = own
+            .iter()
+            .rfind(|backup| backup.stage.is_some() && backup.name.saved_s <= now_s());
+        let is_current = newest.is_some_and(|backup| backup.stage.as_ref() == Some(&stage));
+        self.set_newest(newest.map(|backup| backup.name.saved_s));
+        if !is_current || is_due(self.newest_s, now_s(), self.schedule.interval_s) {
+            let name = Name {
+                saved_s: now_s(),
+                revision: source.ledger.revision().0,
+                ..self.own.clone()
+            };
+            others.retain(|other| self.is_abandoned(other, &source.ledger));
+            let others = find_owned(&self.rotation.archive, others, &source).await?;
+            let kept = last_before_upgrades(&others, &stage);
+            let mut abandoned = Vec::from_iter(others.into_iter().map(|backup| backup.name));
+            abandoned.retain(|name| !kept.contains(name));
+            self.rotation.add(own, source, &name).await?;
+            self.rotation.prune(&mut abandoned, 0).await;
+            self.set_newest(Some(name.saved_s));
+            info!(%name, to = %self.schedule.location, "made and verified a backup");
+        }
+        self.reads.versions().backup_gate().record_backup(version);
         Ok(())
     }
 
-    /// Returns true if another server's backup can be deleted. That server must have left this
+    /// Returns true if another server's backup is no longer needed. That server must have left this
     /// cluster. The backup must also be so old that this server would have deleted it, had it been
     /// its own.
     fn is_abandoned(&self, name: &Name, ledger: &Ledger) -> bool {

@@ -1,13 +1,21 @@
 //! Scheduled backups in a folder: made, kept, counted and restored.
 
 use crate::harness::*;
+use berth_domain::version::supported_versions;
+use berth_testkit::berthd::Listeners;
+use berthd_recovery::archive::Name;
 use serde_json::Value;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
 
 pub const MADE: &str = "made and verified a backup";
 pub const FAILED: &str = "the scheduled backup failed";
+const BACKUP_OF_0_9_0: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/integration/tests/golden/0.9.0/backup.bin"
+);
 
 /// `berthd ARGUMENTS -o json`: its answer, or its error.
 pub fn offline(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Value, String> {
@@ -47,7 +55,7 @@ pub fn backup_with(line: &str, revision: u64) -> Option<String> {
     }
     let line: Value = serde_json::from_str(line).expect("a JSON line");
     let name = line["name"].as_str().expect("a name");
-    let parsed = berthd_recovery::archive::Name::parse(name).expect("ours");
+    let parsed = Name::parse(name).expect("ours");
     (parsed.revision >= revision).then(|| name.to_owned())
 }
 
@@ -121,7 +129,7 @@ async fn older_backups_borrow_the_history() {
     assert!(whole.len() <= 2 && !whole.contains(&first), "{whole:?}");
 
     // A damaged backup is newer than all.
-    let mut newest = berthd_recovery::archive::Name::parse(&whole[whole.len() - 1]).expect("ours");
+    let mut newest = Name::parse(&whole[whole.len() - 1]).expect("ours");
     let mut bytes = fs::read(folder.join(newest.to_string())).expect("read");
     let last = bytes.len() - 100;
     bytes[last] ^= 1;
@@ -168,6 +176,104 @@ async fn backups_are_made_pruned_and_restorable() {
     assert_eq!(plan["allocations_kept"], 1);
 }
 
+/// Promise: a server that is set up again, or whose disk is reverted, deletes no backup of the ledger that was lost. It has the same
+/// name and cluster id as before. The control: it deletes its own.
+#[tokio::test]
+async fn the_backups_of_a_lost_ledger_stay() {
+    let (data, folder) = (directory(), directory());
+    let to = text(folder.path());
+    let flags = [
+        "--backup-to",
+        to,
+        "--backup-interval-s=1",
+        "--backup-keep=1",
+    ];
+    let mut berthd = Berthd::dev(data.path(), &flags);
+    let revision = one_pod(&berthd).await;
+    berthd.kill();
+    let reverted = directory();
+    let mut copy = Command::new("cp");
+    copy.args(["--archive", "--no-target-directory"]);
+    let copied = copy.args([data.path(), reverted.path()]).status();
+    assert!(copied.expect("cp runs").success());
+
+    berthd = Berthd::dev(data.path(), &flags);
+    let mut allocator = berthd.allocator().await;
+    allocator.allocate(add("lost")).await.expect("an address");
+    next_backup(&mut berthd, revision + 1);
+    berthd.kill();
+    // Date the backup back, so that no later one can get the same name.
+    let made = listed(to, &[]).pop().expect("a backup");
+    let mut name = Name::parse(&made).expect("ours");
+    name.saved_s = 2_000;
+    let lost = name.to_string();
+    fs::rename(folder.path().join(made), folder.path().join(&lost)).expect("renamed");
+
+    // Each `--dev` cluster has a new id, so another installation's backup is renamed to this one's.
+    name.saved_s = 1_000;
+    fs::copy(BACKUP_OF_0_9_0, folder.path().join(name.to_string())).expect("copied");
+    berthd = Berthd::dev(reverted.path(), &flags);
+    let mut allocator = berthd.allocator().await;
+    allocator.allocate(add("other")).await.expect("an address");
+    let first = next_backup(&mut berthd, revision + 1);
+    next_backup(&mut berthd, revision + 1);
+    berthd.kill();
+    let names = listed(to, &[]);
+    assert!(
+        names.contains(&lost) && !names.contains(&first),
+        "{names:?}"
+    );
+    let foreign = fs::read(folder.path().join(name.to_string())).expect("it is there");
+    assert!(foreign == fs::read(BACKUP_OF_0_9_0).expect("read"));
+
+    // The newest backup has no claims, unlike the other installation's.
+    let newest = folder.path().join(&names[names.len() - 1]);
+    let warning = restore(&newest);
+    assert!(warning.contains(&name.to_string()), "{warning}");
+}
+
+/// Promise: without a setting, a server keeps backups in its data directory. The cluster version does not rise until there is one, and
+/// the last one from before the rise is never deleted. The control: later ones are.
+#[tokio::test]
+async fn a_backup_from_before_the_upgrade_is_made_and_kept() {
+    let data = directory();
+    let folder = data.path().join("backups");
+    let newest = supported_versions().highest.0;
+    let older = (newest - 1).to_string();
+    let berthd = Berthd::dev(data.path(), &["--hold-cluster-version", &older]);
+    let revision = one_pod(&berthd).await;
+    berthd.kill();
+
+    fs::write(&folder, "a file in the folder's place").expect("written");
+    let mut command = command(1);
+    command.env_remove("BERTH_BACKUP_IN_DATA_DIR");
+    command.args(["--dev", "--data-dir", text(data.path())]);
+    command.args(Listeners::at(Ipv4Addr::LOCALHOST, [0; 3]).flags());
+    command.args(["--backup-interval-s=1", "--backup-keep=1"]);
+    let mut berthd = Berthd::start(command.arg("--cluster-version-hold-off-s=0"));
+    berthd.until_ready();
+    let client = crate::load::client(std::slice::from_ref(&berthd.client));
+    eventually("the version waits for a backup", async || {
+        let status = client.cluster_status(Default::default()).await;
+        let status = status.expect("a status");
+        assert_eq!(status.cluster_version, newest - 1);
+        status.version_waits_for.contains("has a backup")
+    })
+    .await;
+
+    fs::remove_file(&folder).expect("removed");
+    berthd.until("raised the cluster version");
+    // The first of these backups may have begun before the rise.
+    let [_, after, _] = [(); 3].map(|()| next_backup(&mut berthd, revision));
+    berthd.kill();
+    let names = listed(text(&folder), &[]);
+    let oldest = berthd_replica::backup::verify(&folder.join(&names[0]), &|_| {});
+    let oldest = oldest.expect("it is sound");
+    assert_eq!(oldest.ledger.version().0, newest - 1);
+    assert!(oldest.has_history());
+    assert!(!names.contains(&after), "{names:?}");
+}
+
 /// Promise: a failing backup says why, deletes no good one, lets the age grow and is a finding; the next good one ends that.
 #[tokio::test]
 async fn a_failure_keeps_the_old_backups_and_shows_in_the_age() {
@@ -187,7 +293,7 @@ async fn a_failure_keeps_the_old_backups_and_shows_in_the_age() {
     berthd.kill();
     let mut names = listed(to, &[]);
     let made = names.pop().expect("a backup");
-    let mut old = berthd_recovery::archive::Name::parse(&made).expect("ours");
+    let mut old = Name::parse(&made).expect("ours");
     old.saved_s = 1_000;
     fs::rename(
         folder.path().join(made),
@@ -217,11 +323,12 @@ async fn a_failure_keeps_the_old_backups_and_shows_in_the_age() {
     assert!(!is_reported(&berthd, "BackupStale").await);
 }
 
-/// Promise: settings that could make no backup, or none that outlives the data, are refused with the remedy.
+/// Promise: settings that could make no backup, or that mix backups with the data, are refused with the remedy.
 #[test]
 fn useless_settings_are_refused() {
     let data = directory();
-    let inside = format!("{}/backups", text(data.path()));
+    let inside = format!("{}/log", text(data.path()));
+    // The tests' servers have the option backup_in_data_dir switched off.
     for (flags, remedy) in [
         (["--backup-keep", "3"], "set it to a directory"),
         (["--backup-to", &inside], "choose another directory"),

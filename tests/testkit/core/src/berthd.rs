@@ -165,13 +165,17 @@ pub fn ignore_inherited_options(command: &mut Command) -> &mut Command {
 }
 
 /// Variables that let a cluster of this size tolerate the stalls of a busy machine, and take little disk. Flags override them.
-pub fn test_defaults(servers: usize) -> [(&'static str, &'static str); 2] {
+pub fn test_defaults(servers: usize) -> [(&'static str, &'static str); 3] {
     let tick_ms = if servers == 1 {
         LONE_TICK_MS
     } else {
         CLUSTER_TICK_MS
     };
-    [("BERTH_TICK_MS", tick_ms), ("BERTH_BALLAST_MIB", "1")]
+    [
+        ("BERTH_TICK_MS", tick_ms),
+        ("BERTH_BALLAST_MIB", "1"),
+        ("BERTH_BACKUP_IN_DATA_DIR", "false"),
+    ]
 }
 
 /// Waits for the ready line of this start. It comes once there is a leader, so start a majority first.

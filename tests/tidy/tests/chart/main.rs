@@ -354,7 +354,7 @@ fn all_options_render() {
     assert!(!rendered.contains("kind: StorageClass"));
 }
 
-/// Promise: a default install makes backups, each other place replaces the nodes' folder, and values that do nothing are refused.
+/// Promise: every form of storage has backups by default, each other place replaces the nodes' folder, and values that do nothing are refused.
 #[test]
 fn backups_go_where_the_values_say() {
     let with = |values: &[&str]| rendered(&[&PLAIN, values].concat());
@@ -365,8 +365,18 @@ fn backups_go_where_the_values_say() {
         (&["backup=null"], folder, "AWS_"),
         (&s3, "key: AWS_SECRET_ACCESS_KEY", folder),
         (&["backup.claim=nfs"], "claimName: \"nfs\"", folder),
-        (&["backup.enabled=false"], "berthd", variable),
-        (&["server.storageClass=ssd"], "berthd", variable),
+        (
+            &["backup.enabled=false"],
+            "BERTH_BACKUP_IN_DATA_DIR",
+            variable,
+        ),
+        (&["server.storageClass=ssd"], variable, folder),
+        (&["server.storageClass=ssd"], "subPath: backups", folder),
+        (
+            &["server.storageClass=ssd", "backup.claim=nfs"],
+            "claimName: \"nfs\"",
+            "subPath: backups",
+        ),
     ] {
         let rendered = with(values).expect("it renders");
         assert!(

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use super::servers::{Progress, Servers};
 use super::survivors::{self, Published, Survivor};
 use super::task::{OLD_DATA, Task};
-use super::{Options, Source, copy, restore};
+use super::{Options, Source, backups, copy};
 use berthctl_common::connection::Connection;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::text;
@@ -145,7 +145,7 @@ fn plan(
         // Also look for backups if the chosen server's data could be much older than they are. That
         // can only happen if the server had left the cluster or was still joining it.
         if lineage.is_some() && !(best.is_in_use && best.candidate.summary.has_whole_history) {
-            candidates.extend(restore::backups_beside_recovery(servers));
+            candidates.extend(backups::beside_recovery(servers));
         }
         plan.newer = choose(&candidates, lineage.as_ref()).unused;
         plan.source = describe(&best.candidate);

@@ -1,19 +1,17 @@
 //! Implements `kubectl berth restore`, which rebuilds the servers on Kubernetes from a backup.
 
 use berth_conventions::output::note;
-use berth_disks::{Candidate, choose};
+use berth_disks::{Candidate, Lineage, choose};
 use clap::Args;
-use serde::Deserialize;
 
+use super::backups::{self, Backup, Place, location};
 use super::copy::{self, CopyUse};
 use super::servers::{Progress, Servers};
 use super::survivors::{self, Published};
 use super::task::Task;
-use super::{Options, Source, volumes};
-use crate::kubernetes::node::Node;
+use super::{Options, Source};
 use berthctl_common::connection::Connection;
 use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::items;
 use berthctl_common::output::Document;
 use berthctl_common::output::view::rebuild::Plan;
 
@@ -31,13 +29,18 @@ pods, or for your confirmation.";
 #[derive(Debug, Default, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Restore {
-    /// The file name of the backup to restore [default: the newest]
+    /// The file name of the backup to restore [default: the newest, but not an empty one in place
+    /// of one with data]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     /// Look for backups on this node; may be repeated [default: every node that has or had a
     /// server]
     #[arg(long = "node", value_name = "NAME", value_delimiter = ',')]
     nodes: Vec<String>,
+    /// With server.storageClass, look for backups on this PersistentVolume; may be repeated
+    /// [default: the servers' present volumes]
+    #[arg(long = "volume", value_name = "NAME", value_delimiter = ',')]
+    volumes: Vec<String>,
     /// Restore even if the servers have a working leader, or if an interrupted run has already
     /// restored a backup
     #[arg(long)]
@@ -48,18 +51,6 @@ pub struct Restore {
     copy: Option<CopyUse>,
     #[command(flatten)]
     options: Options,
-}
-
-/// One backup in the output of `berthd snapshot list`.
-#[derive(Clone, Debug, Default, Deserialize)]
-struct Backup {
-    name: String,
-    saved_wall_ms: u64,
-    revision: u64,
-    cluster_id: String,
-    /// The hostname label of the node that stores the backup, or `None` if all nodes can access it.
-    #[serde(skip)]
-    node: Option<String>,
 }
 
 impl Restore {
@@ -115,42 +106,28 @@ impl Restore {
         if self.copy == Some(CopyUse::Only) || may_lack_backup && location(servers).is_err() {
             return self.plan_without_backup(servers, copy_flag);
         }
-        let location = location(servers)?;
-        let places = self.places(servers, location)?;
-        let backups = list(servers, location, &places)?;
+        let places = backups::places(servers, &self.nodes, &self.volumes)?;
+        let backups = backups::list(servers, &places)?;
         if backups.is_empty() && may_lack_backup {
-            note("no scheduled backup was found; to search other nodes, add --node");
+            note("no scheduled backup was found; to search elsewhere, add --node or --volume");
             return self.plan_without_backup(servers, copy_flag);
         }
-        let mut candidates = Vec::from_iter(backups.iter().map(Backup::candidate));
-        candidates.extend(folders_beside_restore(servers)?);
-        let choice = choose(
-            &candidates,
-            copy::lineage(servers)?.filter(|_| !ignores_copy).as_ref(),
-        );
-        // The operator's copy of the claims and settings records the first and the latest ID that
-        // this cluster has had. We prefer a backup with one of these IDs. If there is none, propose
-        // another backup and let the user decide, because the cluster may have had other IDs in
-        // between.
-        let best = choice
-            .source
-            .or_else(|| choose(&candidates[..backups.len()], None).source);
+        let lineage = copy::lineage(servers)?.filter(|_| !ignores_copy);
+        let (best, unused) =
+            choose_newest(&backups, folders_beside_restore(servers)?, lineage.as_ref());
         let backup = self.select_backup(best, &backups, &places)?;
         let source = backup.candidate().label;
         note(&format!("verifying {}", backup.name));
-        let file = format!("{}/{}", location.trim_end_matches('/'), backup.name);
+        let file = format!("{}/{}", backup.place.location(servers)?, backup.name);
         let mut arguments = vec!["snapshot".to_owned(), "restore".into(), file];
         arguments.extend(copy_flag);
-        let task = Task {
-            arguments: [&arguments[..], &["--plan".into()]].concat(),
-            node: backup.node.clone(),
-            ..Task::default()
-        };
+        let planning = [&arguments[..], &["--plan".into()]].concat();
+        let task = backup.place.task(servers, planning)?;
         let others: Vec<String> = backups
             .iter()
             .rev()
             .filter(|other| other.name != backup.name)
-            .map(|other| format!("{}{}", other.name, node_suffix(&other.node)))
+            .map(Backup::to_string)
             .collect();
         let recovery = task.run(servers)?.map_err(|reason| {
             let next = if others.is_empty() {
@@ -162,8 +139,7 @@ impl Restore {
             Error::with_remedy(reason, next)
         })?;
         let plan = Plan {
-            newer: choice
-                .unused
+            newer: unused
                 .into_iter()
                 .filter(|other| !other.starts_with(&source))
                 .collect(),
@@ -172,10 +148,15 @@ impl Restore {
             replicas: servers.replicas,
             recovery,
         };
+        let (node, survivor) = match backup.place {
+            Place::Shared => (None, None),
+            Place::Node(hostname) => (Some(hostname), None),
+            Place::Volume { name, .. } => (None, Some(name)),
+        };
         let source = Source {
             arguments,
-            node: backup.node,
-            survivor: None,
+            node,
+            survivor,
             ignores_copy,
         };
         Ok((plan, source))
@@ -227,82 +208,29 @@ impl Restore {
         ))
     }
 
-    /// Returns the hostnames of the nodes to search for backups. Returns a single `None` if all
-    /// nodes see the same backups.
-    fn places(&self, servers: &Servers, location: &str) -> Result<Vec<Option<String>>, Error> {
-        let mut mounted = items(&servers.stateful_set["spec"]["template"]["spec"]["volumes"]);
-        if !mounted.any(|volume| volume["name"] == "backups" && volume["hostPath"].is_object()) {
-            return if self.nodes.is_empty() {
-                Ok(vec![None])
-            } else {
-                Err(Error::with_remedy(
-                    format!(
-                        "--node does not apply, because the backups in {location} are not stored on individual nodes"
-                    ),
-                    "omit --node",
-                ))
-            };
-        }
-        let is_known = |name: &&String| servers.nodes.iter().any(|node| node.name == **name);
-        if let Some(unknown) = self.nodes.iter().find(|name| !is_known(name)) {
-            return Err(Error::with_remedy(
-                format!("node {unknown} does not exist"),
-                "see `kubectl get nodes`",
-            ));
-        }
-        let volumes = volumes::all(servers)?;
-        let folders = Published::read(servers)?.folders();
-        let is_wanted = |node: &&Node| {
-            if self.nodes.is_empty() {
-                servers
-                    .pods
-                    .iter()
-                    .any(|pod| pod["spec"]["nodeName"] == *node.name)
-                    || folders.iter().any(|folder| folder.node == node.name)
-                    || volumes
-                        .iter()
-                        .any(|volume| volume.hostname.as_ref() == Some(&node.hostname))
-            } else {
-                self.nodes.contains(&node.name)
-            }
-        };
-        let mut places = Vec::new();
-        for node in servers.nodes.iter().filter(is_wanted) {
-            if node.is_reachable && !node.is_cordoned {
-                places.push(Some(node.hostname.clone()))
-            } else {
-                note(&format!(
-                    "skipping the backups on node {}, which is cordoned or unreachable; to include them, uncordon the node or bring \
-                     it back, and run this command again",
-                    node.name
-                ))
-            }
-        }
-        Ok(places)
-    }
-
     fn select_backup(
         &self,
         best: Option<usize>,
         backups: &[Backup],
-        places: &[Option<String>],
+        places: &[Place],
     ) -> Result<Backup, Error> {
         let Some(name) = &self.backup else {
-            return best.map(|at| backups[at].clone()).ok_or_else(|| {
+            let best = best.ok_or_else(|| {
                 Error::with_remedy(
                     "no scheduled backup was found",
-                    "search other nodes with --node, or copy a backup file to the backup location and name it with --backup",
+                    "search elsewhere with --node or --volume, or copy a backup file to the backup location and name it with --backup",
                 )
-            });
+            })?;
+            return self.prefer_data(&backups[best], backups).cloned();
         };
         match (backups.iter().find(|backup| backup.name == *name), places) {
             (Some(backup), _) => Ok(backup.clone()),
             // The name is not among the scheduled backups, but it may be another file, such as one
             // from `berthctl snapshot save`. Accept it if we searched only one place, because the
             // file must then be there.
-            (None, [node]) => Ok(Backup {
+            (None, [place]) => Ok(Backup {
                 name: name.clone(),
-                node: node.clone(),
+                place: place.clone(),
                 ..Backup::default()
             }),
             (None, _) => Err(Error::with_remedy(
@@ -311,70 +239,67 @@ impl Restore {
             )),
         }
     }
-}
 
-fn location(servers: &Servers) -> Result<&str, Error> {
-    servers.variable("BERTH_BACKUP_TO").ok_or_else(|| {
-        Error::with_remedy(
-            "the servers have no backup location configured",
-            "set the Helm values under `backup` with `helm upgrade`, and copy a backup to that location",
-        )
-    })
-}
-
-/// Lists the backups in `location` on each of `places`, oldest first.
-fn list(
-    servers: &Servers,
-    location: &str,
-    places: &[Option<String>],
-) -> Result<Vec<Backup>, Error> {
-    let mut all = Vec::new();
-    for node in places {
-        note(&format!("looking for backups{}", node_suffix(node)));
-        let task = Task {
-            arguments: vec!["snapshot".into(), "list".into(), location.into()],
-            node: node.clone(),
-            ..Task::default()
+    /// Returns `newest`, unless another backup has data that it lacks. Only the user knows which of
+    /// the two is right. So the other one is then proposed, and `--yes` does not confirm it.
+    fn prefer_data<'a>(
+        &self,
+        newest: &'a Backup,
+        backups: &'a [Backup],
+    ) -> Result<&'a Backup, Error> {
+        let has_more = |other: &&Backup| {
+            let both = other.contents.zip(newest.contents);
+            both.is_some_and(|(theirs, own)| theirs.has_data_missing_from(&own))
         };
-        let listing = task.run(servers)?.map_err(|reason| {
-            Error::with_remedy(
-                format!("cannot list the backups{}: {reason}", node_suffix(node)),
-                "nothing was changed",
-            )
-        })?;
-        let found = Vec::<Backup>::deserialize(&listing["backups"]).map_err(Error::Json)?;
-        all.extend(found.into_iter().map(|backup| Backup {
-            node: node.clone(),
-            ..backup
-        }));
+        let fuller = backups.iter().filter(has_more).max_by_key(|other| {
+            let has_claims = other.contents.is_some_and(|contents| contents.claims > 0);
+            (has_claims, other.saved_wall_ms)
+        });
+        let Some(fuller) = fuller else {
+            return Ok(newest);
+        };
+        let doubt = format!("this cluster's newest backup is {newest}, but {fuller} has more");
+        if self.options.yes && !self.options.plan {
+            return Err(Error::with_remedy(
+                format!("{doubt}; nothing was changed"),
+                format!(
+                    "name the right one, for example with --backup {}",
+                    fuller.name
+                ),
+            ));
+        }
+        note(&format!(
+            "{doubt}, so the plan uses that one; to choose another, add --backup"
+        ));
+        Ok(fuller)
     }
-    all.sort_by_key(|backup| backup.saved_wall_ms);
-    Ok(all)
 }
 
-/// Lists the scheduled backups, so that `recover` can warn if one is newer than the surviving
-/// server's data. Errors are printed but not returned, because an unreachable backup store must not
-/// block a recovery.
-pub(super) fn backups_beside_recovery(servers: &Servers) -> Vec<Candidate> {
-    let listed = location(servers)
-        .and_then(|location| {
-            list(
-                servers,
-                location,
-                &Restore::default().places(servers, location)?,
-            )
-        })
-        .inspect_err(|error| {
-            note(&format!(
-                "not comparing with the backups: {}",
-                error.to_full_message()
-            ))
+/// Returns the index of this installation's newest backup, and a message about any newer data in
+/// `backups` or `folders` that a restore of it would not use.
+fn choose_newest(
+    backups: &[Backup],
+    folders: Vec<Candidate>,
+    lineage: Option<&Lineage>,
+) -> (Option<usize>, Vec<String>) {
+    // Two installations can have the same cluster id, so compare when they were created.
+    let founded_wall_ms = lineage.map_or(0, |lineage| lineage.summary.founded_wall_ms);
+    let candidate = |backup: &Backup| {
+        let is_foreign = backup.contents.is_some_and(|contents| {
+            founded_wall_ms > 0 && contents.founded_wall_ms != founded_wall_ms
         });
-    let unusable = |backup: &Backup| Candidate {
-        obstacle: Some("only `kubectl berth restore` takes a backup".to_owned()),
-        ..backup.candidate()
+        Candidate {
+            obstacle: is_foreign.then(|| "it belongs to another installation".to_owned()),
+            ..backup.candidate()
+        }
     };
-    listed.iter().flatten().map(unusable).collect()
+    let candidates = Vec::from_iter(backups.iter().map(candidate).chain(folders));
+    let choice = choose(&candidates, lineage);
+    // The operator's copy of the claims and settings records the first and the latest ID that this
+    // cluster has had. We prefer a backup with one of these IDs. If there is none, propose another
+    // backup and let the user decide, because the cluster may have had other IDs in between.
+    let any = || choose(&Vec::from_iter(backups.iter().map(Backup::candidate)), None).source;
+    (choice.source.or_else(any), choice.unused)
 }
 
 /// Lists the servers' data directories on the nodes, so that `restore` can warn if one is newer
@@ -390,14 +315,97 @@ fn folders_beside_restore(servers: &Servers) -> Result<Vec<Candidate>, Error> {
     Ok(candidates.collect())
 }
 
-impl Backup {
-    fn candidate(&self) -> Candidate {
-        let label = format!("the backup {}{}", self.name, node_suffix(&self.node));
-        Candidate::backup(label, &self.cluster_id, self.revision, self.saved_wall_ms)
-    }
-}
+#[cfg(test)]
+mod tests {
+    use berth_disks::{BackupContents, Summary};
 
-fn node_suffix(node: &Option<String>) -> String {
-    node.as_ref()
-        .map_or_else(String::new, |node| format!(" on {node}"))
+    use super::*;
+
+    /// Returns backups in the order in which they were made. Each array has the ledger's time of
+    /// creation, its claims and its allocations. Each ledger has its own cluster id.
+    fn backups(all: &[[u64; 3]]) -> Vec<Backup> {
+        let backup = |(number, contents): (u64, &[u64; 3])| {
+            let [founded_wall_ms, claims, allocations] = *contents;
+            Backup {
+                name: format!("backup-{number}"),
+                saved_wall_ms: number,
+                revision: number,
+                cluster_id: format!("cluster-{founded_wall_ms}"),
+                contents: Some(BackupContents {
+                    founded_wall_ms,
+                    claims,
+                    allocations,
+                    cluster_version: 13,
+                }),
+                place: Place::Shared,
+            }
+        };
+        (1..).zip(all).map(backup).collect()
+    }
+
+    fn select(restore: &Restore, all: &[[u64; 3]]) -> Result<String, String> {
+        let backups = backups(all);
+        let (best, _) = choose_newest(&backups, Vec::new(), None);
+        let backup = restore.select_backup(best, &backups, &[Place::Shared]);
+        backup
+            .map(|backup| backup.name)
+            .map_err(|error| error.to_full_message())
+    }
+
+    /// Promise: a restore proposes a backup with data instead of a newer empty one, and refuses to
+    /// choose between them without asking. Controls: it takes an ordinary newest backup, and a named one.
+    #[test]
+    fn an_empty_backup_is_not_restored_without_asking() {
+        let mut unattended = Restore::default();
+        unattended.options.yes = true;
+        for doubtful in [
+            // A new cluster, in which only Kubernetes' own pods run.
+            [[1, 9, 50], [1, 8, 40], [2, 0, 2]],
+            [[1, 0, 50], [1, 0, 40], [2, 0, 2]],
+            // A new cluster whose first claim exists already.
+            [[1, 9, 50], [1, 8, 40], [2, 1, 2]],
+            // All claims were deleted.
+            [[1, 9, 50], [1, 8, 40], [1, 0, 60]],
+        ] {
+            let (newest, _) = choose_newest(&backups(&doubtful), Vec::new(), None);
+            assert_eq!(newest, Some(2), "the control");
+            let proposed = select(&Restore::default(), &doubtful);
+            assert_eq!(proposed.as_deref(), Ok("backup-2"), "{doubtful:?}");
+            let refusal = select(&unattended, &doubtful).expect_err("it is refused");
+            assert!(refusal.contains("--backup backup-2"), "{refusal}");
+        }
+        for ordinary in [
+            [[1, 9, 50], [1, 8, 40]],
+            [[1, 0, 50], [1, 0, 40]],
+            [[1, 1, 2], [2, 8, 40]],
+        ] {
+            assert_eq!(select(&unattended, &ordinary).as_deref(), Ok("backup-2"));
+        }
+        unattended.backup = Some("backup-2".into());
+        let named = select(&unattended, &[[1, 9, 50], [2, 0, 0]]);
+        assert_eq!(named.as_deref(), Ok("backup-2"));
+    }
+
+    /// Promise: an earlier installation's backup is not taken for this one's, although it has the
+    /// same cluster id and a higher revision.
+    #[test]
+    fn the_same_cluster_id_is_not_the_same_ledger() {
+        let mut all = backups(&[[1, 5, 5], [2, 5, 5]]);
+        all[0].cluster_id = "cluster-2".into();
+        all[0].revision = 100;
+        let lineage = Lineage {
+            summary: Summary {
+                cluster_id: "cluster-2".into(),
+                founded_wall_ms: 2,
+                ..Summary::default()
+            },
+            former_ids: Vec::new(),
+        };
+        assert_eq!(choose_newest(&all, Vec::new(), Some(&lineage)).0, Some(1));
+        assert_eq!(
+            choose_newest(&all, Vec::new(), None).0,
+            Some(0),
+            "the control"
+        );
+    }
 }

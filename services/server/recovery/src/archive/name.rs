@@ -1,5 +1,5 @@
-//! The file name of a scheduled backup. It holds enough information to choose and delete backups
-//! without reading them.
+//! The file name of a scheduled backup. It says when, by which server and at which revision the
+//! backup was made.
 
 use berthd_replica::backup::format_timestamp;
 use std::fmt;
@@ -59,7 +59,8 @@ impl Name {
         (name.to_string() == file).then_some(name)
     }
 
-    /// Returns true if both backups were made by the same server of the same cluster.
+    /// Returns true if both backups have the same cluster id and server name. They can still belong
+    /// to different ledgers.
     pub fn is_from_same_server(&self, other: &Self) -> bool {
         (&self.cluster, &self.server) == (&other.cluster, &other.server)
     }

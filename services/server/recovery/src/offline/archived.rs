@@ -1,6 +1,7 @@
 //! Lists scheduled backups, and downloads a backup from S3 if needed.
 
 use crate::archive::{self, Archive, Location, Name};
+use berth_disks::BackupContents;
 use berthd_replica::backup::{self, Backup, format_timestamp};
 use serde::Serialize;
 use std::error::Error;
@@ -21,6 +22,8 @@ struct Listed {
     revision: u64,
     cluster_id: String,
     server: String,
+    /// `None` if the file is damaged or cannot be read.
+    contents: Option<BackupContents>,
 }
 
 /// A backup as a local file. If it was downloaded from S3, the file is deleted when this value is
@@ -41,16 +44,27 @@ pub(super) struct HistoryDonor {
 }
 
 pub(super) fn list(location: &Location) -> Result<Listing, Box<dyn Error>> {
-    let names = block_on(Archive::open(location)?.list())?;
-    let backups = names.into_iter().map(|name| Listed {
-        name: name.to_string(),
-        saved_wall_ms: name.saved_s * 1_000,
-        revision: name.revision,
-        cluster_id: name.cluster,
-        server: name.server,
-    });
-    Ok(Listing {
-        backups: backups.collect(),
+    let archive = Archive::open(location)?;
+    block_on(async {
+        let mut backups = Vec::new();
+        for name in archive.list().await? {
+            let part = archive.ledger_part(&name).await.ok();
+            let outline = part.and_then(|part| part.outline().ok());
+            backups.push(Listed {
+                name: name.to_string(),
+                saved_wall_ms: name.saved_s * 1_000,
+                revision: name.revision,
+                cluster_id: name.cluster,
+                server: name.server,
+                contents: outline.map(|outline| BackupContents {
+                    founded_wall_ms: outline.cluster.founded_wall_ms,
+                    cluster_version: outline.cluster.version.0,
+                    claims: outline.claims,
+                    allocations: outline.header.allocations,
+                }),
+            });
+        }
+        Ok(Listing { backups })
     })
 }
 
@@ -68,16 +82,19 @@ impl fmt::Display for Listing {
         if self.backups.is_empty() {
             return write!(f, "no scheduled backups found");
         }
-        write!(f, "{:22}NAME", "MADE")?;
-        let mut backups = self.backups.iter();
-        backups.try_for_each(|backup| {
-            write!(
-                f,
-                "\n{:22}{}",
-                format_timestamp(backup.saved_wall_ms),
-                backup.name
-            )
-        })
+        write!(f, "{:22}VERSION  CLAIMS  ALLOCATIONS  NAME", "MADE")?;
+        for backup in &self.backups {
+            let made = format_timestamp(backup.saved_wall_ms);
+            let counts = match backup.contents {
+                Some(contents) => format!(
+                    "{:<8} {:<7} {}",
+                    contents.cluster_version, contents.claims, contents.allocations
+                ),
+                None => "unreadable".to_owned(),
+            };
+            write!(f, "\n{made:22}{counts:29} {}", backup.name)?;
+        }
+        Ok(())
     }
 }
 
@@ -114,11 +131,7 @@ impl LocalFile {
         &self,
         backup: &Backup,
     ) -> Result<Option<HistoryDonor>, Box<dyn Error>> {
-        let folder = self
-            .origin
-            .parent()
-            .filter(|path| *path != Path::new(""))
-            .unwrap_or(Path::new("."));
+        let folder = self.origin_folder();
         let names = block_on(Archive::open(&folder.to_string_lossy().parse()?)?.list())?;
         let own = Name::new(0, backup.header.revision, &backup.header.cluster_id, "");
         let is_later = |name: &&Name| name.cluster == own.cluster && name.revision >= own.revision;
@@ -139,6 +152,38 @@ impl LocalFile {
             }
         }
         Ok(None)
+    }
+
+    /// Returns a warning if `backup` has no claims, and a backup beside it has data that it lacks.
+    /// The newest file in a folder is such a backup if a new installation has made it.
+    pub fn warning_if_empty(&self, backup: &Backup) -> Option<String> {
+        if backup.ledger.claims_len() > 0 {
+            return None;
+        }
+        let own = BackupContents {
+            founded_wall_ms: backup.ledger.position().founded_wall_ms,
+            cluster_version: backup.ledger.version().0,
+            claims: 0,
+            allocations: backup.header.allocations,
+        };
+        // The user has named the file, so a folder that cannot be listed does not stop the restore.
+        let listing = list(&self.origin_folder().to_string_lossy().parse().ok()?).ok()?;
+        listing.backups.iter().rev().find_map(|other| {
+            let theirs = other.contents?;
+            theirs.has_data_missing_from(&own).then(|| {
+                format!(
+                    "this backup has {own}, but {} beside it has {theirs}; if you want those, restore that backup instead",
+                    other.name
+                )
+            })
+        })
+    }
+
+    /// Returns the folder or S3 prefix in which the backup is stored.
+    fn origin_folder(&self) -> &Path {
+        let parent = self.origin.parent();
+        let parent = parent.filter(|path| *path != Path::new(""));
+        parent.unwrap_or(Path::new("."))
     }
 
     pub fn path(&self) -> &Path {

@@ -195,10 +195,10 @@ pub(super) fn put(history: &mut HistoryWriter, record: Record) -> Result<(), Err
     Ok(())
 }
 
-/// Returns true if a directory entry is not part of the store: `lost+found`, or a folder with data
-/// that was moved aside earlier.
+/// Returns true if a directory entry is not part of the store: `lost+found`, the backups, or a
+/// folder with data that was moved aside earlier.
 pub(super) fn is_outside_store(name: &str) -> bool {
-    name == "lost+found" || name.starts_with("set-aside")
+    name == "lost+found" || name == berth_store::directory::BACKUPS || name.starts_with("set-aside")
 }
 
 /// Fails unless `path` can hold a new store: it does not exist, is empty, or holds only an

@@ -196,8 +196,13 @@ impl NewClusterOptions {
         };
         begin::check_empty(into)?;
         let backup = with_progress_bar(file, "checking", |watch| backup::verify(file, watch))?;
+        let emptiness = local.warning_if_empty(&backup);
         let source = restore::Source::new(local, &backup)?;
-        let violations = backup.violations.iter().map(String::as_str);
+        let violations = backup
+            .violations
+            .iter()
+            .chain(&emptiness)
+            .map(String::as_str);
         for warning in violations.chain(source.warning(&backup)) {
             berth_conventions::output::note(&format!("warning: {warning}"));
         }

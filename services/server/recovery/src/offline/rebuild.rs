@@ -12,7 +12,7 @@ use berth_conventions::rebuild::{OPERATOR, RebuildOrder};
 use berth_disks::{Candidate, Lineage, Summary, choose};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterId, Principal, Reason};
-use berth_store::directory::{Directory, Found, Options};
+use berth_store::directory::{BACKUPS, Directory, Found, Options};
 use berthd_replica::backup::{self, Backup, format_timestamp};
 use std::error::Error;
 use std::fs::{self, File};
@@ -136,6 +136,12 @@ impl Rebuild {
         let Some(location) = &self.backups else {
             return Ok(None);
         };
+        // The default folder does not exist before the first backup. Any other folder that is
+        // missing may be a disk that has not been mounted yet.
+        let default_folder = self.data_directory.join(BACKUPS);
+        if !default_folder.try_exists()? && *location == Location::Path(default_folder) {
+            return Ok(None);
+        }
         let folder = location.to_string();
         let names = block_on(Archive::open(location)?.list())?;
         let mut candidates = Vec::from_iter(names.into_iter().map(|name| {

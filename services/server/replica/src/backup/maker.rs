@@ -61,9 +61,18 @@ type Sender = mpsc::Sender<Result<BackupPiece, Failure>>;
 /// Starts producing a backup in the background, and returns a channel that delivers it piece by
 /// piece. The last item is either an error, or the piece that carries the file's digest.
 pub fn frames(source: Source) -> mpsc::Receiver<Result<BackupPiece, Failure>> {
+    start(source, true)
+}
+
+/// Like [`frames`], but the backup contains only the ledger.
+pub fn frames_without_history(source: Source) -> mpsc::Receiver<Result<BackupPiece, Failure>> {
+    start(source, false)
+}
+
+fn start(source: Source, with_history: bool) -> mpsc::Receiver<Result<BackupPiece, Failure>> {
     let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
     tokio::spawn(async move {
-        if let Err(failure) = make(source, &sender).await
+        if let Err(failure) = make(source, with_history, &sender).await
             && sender.send(Err(failure)).await.is_err()
         {
             tracing::debug!("nobody waits for the backup any more");
@@ -72,14 +81,17 @@ pub fn frames(source: Source) -> mpsc::Receiver<Result<BackupPiece, Failure>> {
     receiver
 }
 
-async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
+async fn make(source: Source, with_history: bool, sender: &Sender) -> Result<(), Failure> {
     let revision = source.ledger.revision();
     let history = source.history.clone();
     // Stop old history from being deleted while the backup is made. Then check that the history is
     // complete before sending anything. If this server is still fetching missing records, the
     // caller thus gets an error at once.
     let _whole = history.suspend_retention();
-    let floor = history.wait_for_whole_history(revision).await?;
+    let mut floor = history.wait_for_whole_history(revision).await?;
+    if !with_history {
+        floor = Revision(revision.0 + 1);
+    }
     let mut making = BackupInProgress {
         file: FrameWriter::new(source.is_compact),
         revision: revision.0,

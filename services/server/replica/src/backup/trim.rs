@@ -32,6 +32,15 @@ impl LedgerPart {
         true
     }
 
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Returns the byte offset at which the last frame of the ledger ends.
+    pub(super) fn ledger_end(&self) -> u64 {
+        (MAGIC.len() + self.scanned_bytes) as u64
+    }
+
     fn next_head(&self) -> Option<[u8; HEAD_BYTES]> {
         let rest = self.bytes.get(MAGIC.len() + self.scanned_bytes..)?;
         rest.first_chunk().copied()
@@ -39,27 +48,22 @@ impl LedgerPart {
 
     /// Builds a complete backup file that contains the ledger but no history.
     ///
-    /// Returns `None` if the backup already has no history. Also returns `None` if `is_ours`
-    /// returns false for the backup's history hash. Such a backup comes from a different history,
-    /// so the newer backups do not contain its events.
+    /// Returns `None` if the backup already has no history.
     ///
     /// # Errors
     /// Fails if the collected part of the file is damaged or truncated.
-    pub fn without_history(
-        &self,
-        is_ours: impl Fn(&[u8]) -> bool,
-    ) -> Result<Option<Vec<u8>>, Error> {
+    pub fn without_history(&self) -> Result<Option<Vec<u8>>, Error> {
         let mut reading = FrameReader::new(&self.bytes[..])?;
         let first = reading.next()?;
         let mut header = v1::BackupHeader::decode(&first.payload[..])
             .map_err(|error| Error::frame(first.at, error))?;
-        if !has_history(&header) || !is_ours(&header.chain) {
+        if !has_history(&header) {
             return Ok(None);
         }
         header.history_first_revision = header.revision + 1;
         let mut writing = FrameWriter::new(true);
         writing.frame(Kind::Header, &header.encode_to_vec());
-        while reading.position() < (MAGIC.len() + self.scanned_bytes) as u64 {
+        while reading.position() < self.ledger_end() {
             writing.frame(Kind::Ledger, &reading.next()?.payload);
         }
         if self
