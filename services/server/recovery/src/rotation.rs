@@ -201,10 +201,10 @@ impl Rotation {
         let Some(bytes) = self.archive.ledger_part(name).await?.without_history()? else {
             return Ok(());
         };
-        let room = self.disk_space();
-        let reserve_bytes = room.reserve_bytes(0);
-        if room.free_bytes < reserve_bytes.saturating_add(bytes.len() as u64) {
-            return Err(Error::NoRoom(reserve_bytes >> 20));
+        // Trimming frees space in the end, so it may briefly use the reserve. It must not fill the
+        // disk, though.
+        if self.disk_space().free_bytes < 2 * bytes.len() as u64 {
+            return Err(Error::NoRoom(self.reserve_min_bytes >> 20));
         }
         let mut file = self.create_partial()?;
         let written = file.write_all(&bytes).and_then(|()| file.sync_all());

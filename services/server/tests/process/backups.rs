@@ -69,7 +69,7 @@ pub async fn one_pod(berthd: &Berthd) -> u64 {
     nodes.await.expect("nodes").into_inner().revision
 }
 
-fn text(path: &Path) -> &str {
+pub fn text(path: &Path) -> &str {
     path.to_str().expect("a path")
 }
 
@@ -87,7 +87,7 @@ async fn is_reported(berthd: &Berthd, reason: &str) -> bool {
     all.iter().any(|trouble| trouble.id.contains(reason))
 }
 
-fn has_history(folder: &Path, name: &str) -> bool {
+pub fn has_history(folder: &Path, name: &str) -> bool {
     berthd_replica::backup::verify_checksums(&folder.join(name)).expect("it is sound")
 }
 

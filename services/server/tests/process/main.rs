@@ -8,6 +8,7 @@ mod allocation;
 mod any_message;
 mod audit;
 mod backups;
+mod backups_disk;
 mod backups_s3;
 mod bad_input;
 mod behind;
