@@ -48,8 +48,8 @@ impl Expiry {
         let may_end = inputs.view.recovering().is_none();
         match claim.policy {
             _ if claim.is_provisional() => {
-                let is_unwanted = may_end && is_known_unwanted(claim, inputs);
-                self.has_grace_ended(claim, is_unwanted, inputs)
+                let is_surplus = may_end && is_unwanted(claim, inputs);
+                self.has_grace_ended(claim, is_surplus, inputs)
                     .then(|| note_naming(claim, false, inputs))
             }
             Policy::Ttl { ttl_ms } => self.control_ttl(claim, ttl_ms, inputs),
@@ -99,7 +99,7 @@ impl Expiry {
         let can_stop = inputs.view.version() >= V13 && claim.had_a_holder();
         let Some(release_at_ms) = claim.release_at_ms() else {
             let must_start =
-                can_stop && !is_named(claim, inputs) && !inputs.facts.is_silent(cluster);
+                can_stop && !is_named(claim, inputs) && !inputs.facts.may_miss_changes(cluster);
             return must_start.then(|| note_naming(claim, false, inputs));
         };
         let left_ms = release_at_ms.saturating_sub(inputs.ledger_ms);
@@ -115,7 +115,7 @@ impl Expiry {
             (ttl_ms.saturating_add(step_ms), NAMED)
         } else if self.waiting.has_pod_for(&claim.name, inputs) {
             (ttl_ms.saturating_add(step_ms), "a pod for the claim exists")
-        } else if left_ms < step_ms && inputs.facts.is_silent(cluster) {
+        } else if left_ms < step_ms && inputs.facts.may_miss_changes(cluster) {
             (
                 2 * step_ms,
                 "berth-operator does not report whether the claim's pod exists",
@@ -151,8 +151,8 @@ fn is_named(claim: &Claim, inputs: &Inputs<'_>) -> bool {
             })
 }
 
-/// Returns true if up-to-date Kubernetes state shows that no pod can use this provisional claim.
-fn is_known_unwanted(claim: &Claim, inputs: &Inputs<'_>) -> bool {
+/// Returns true if no reported pod or pod template can use this provisional claim.
+fn is_unwanted(claim: &Claim, inputs: &Inputs<'_>) -> bool {
     let Inputs { view, facts, .. } = inputs;
     let has_whole_entry = |_: &Namer, list: &AddressList| {
         let places = claim.addresses.iter().filter_map(|at| list.position(*at));
@@ -166,7 +166,7 @@ fn is_known_unwanted(claim: &Claim, inputs: &Inputs<'_>) -> bool {
         .is_some_and(|row| row.is_missing_added_family(&claim.addresses));
     let is_wanted = facts.is_key_named(&claim.name)
         || !lacks_family && facts.is_address_named(&claim.name, &claim.addresses, has_whole_entry);
-    !is_wanted && !facts.is_silent(&claim.name.cluster)
+    !is_wanted
 }
 
 fn note_naming(claim: &Claim, is_named: bool, inputs: &Inputs<'_>) -> Due {

@@ -212,14 +212,6 @@ fn pod_owner(workload: &str) -> String {
 // === impl Facts ===
 
 impl Facts {
-    /// Returns true if the cluster has a reporter, but its state is missing or out of date. Any pod
-    /// or workload may then exist without being listed.
-    pub fn is_silent(&self, cluster: &ClusterName) -> bool {
-        self.may_miss_changes(cluster)
-            || self.read_list(cluster, |_| Some(())).is_some()
-                && self.current_age_ms(cluster).is_none()
-    }
-
     /// Returns true if a pod or pod template in the claim's namespace names the claim's key.
     pub fn is_key_named(&self, claim: &ClaimName) -> bool {
         annotations::claim_key(claim).is_some_and(|key| {

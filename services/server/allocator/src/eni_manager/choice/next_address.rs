@@ -8,7 +8,7 @@ use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::request::Addresses;
 use berth_domain::command::{ClaimNote, Command, NoteClaim, SetNextAddress, TakeNextAddress};
-use berth_domain::id::VSwitchId;
+use berth_domain::id::{VSwitchId, VSwitchName};
 use berth_domain::row::{Claim, ClaimState, MoveSource, NextAddress, Node};
 use berth_domain::version::V13;
 use berthd_replica::failure::Failure;
@@ -128,7 +128,7 @@ impl NewPod<'_> {
     fn is_request_met_by(&self, vswitch: VSwitchId, addresses: &[IpAddr]) -> bool {
         let request = &self.add.request;
         let row = self.world.view.vswitch_by_id(vswitch);
-        let is_named = |name| row.is_some_and(|row| row.name == *name);
+        let is_named = |name: &VSwitchName| row.is_some_and(|row| row.name == *name);
         request.vswitch.iter().all(is_named)
             && request.requested.iter().all(|at| addresses.contains(at))
             && addresses.iter().all(|at| self.add.may_have(*at))
