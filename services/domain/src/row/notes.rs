@@ -183,6 +183,17 @@ impl VSwitch {
         self.notes.as_ref().map_or(&[], |notes| &notes.networks)
     }
 
+    /// Returns the ranges from which to choose a claim's addresses. For an IP family that is
+    /// missing in `requested`, these are the ranges of the vSwitch's CNI networks, because other
+    /// addresses of the subnet may belong to hosts on the LAN. If the result has no range of a
+    /// family, any address of that family may be chosen.
+    pub fn ranges_for_claim(&self, requested: &[AddressRange]) -> Vec<AddressRange> {
+        let is_requested = |family| requested.iter().any(|own| Family::of(own.first) == family);
+        let defined = self.networks().iter().flat_map(|network| &network.ranges);
+        let defined = defined.filter(|range| !is_requested(Family::of(range.first)));
+        [requested, &merge(defined.copied().collect())].concat()
+    }
+
     /// Returns the vSwitch's reserved ranges, sorted by address.
     pub fn reservations(&self) -> &[Reservation] {
         self.notes.as_ref().map_or(&[], |notes| &notes.reservations)

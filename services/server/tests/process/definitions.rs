@@ -118,6 +118,64 @@ async fn ranges_hold() {
     assert_eq!(site.warnings().await, "");
 }
 
+/// Promise: in an administrator's vSwitch, a claim from before the network's first ADD starts no pod
+/// outside the range. Moving that claim, a new claim and a template's slot all keep to the range.
+/// Control: a claim that a pod has used is still served after the range is edited.
+#[tokio::test]
+async fn claims_keep_to_the_range() {
+    const RANGE: (&str, &str) = ("10.0.3.0/24", "10.0.3.100-102");
+    let mut site = Site::new().await;
+    let claim = |pod: &str| v1::CreateClaimRequest {
+        cluster: "main".into(),
+        namespace: "web".into(),
+        pod: format!("{pod}@net1"),
+        vswitch: "pods".into(),
+        policy: "never".into(),
+        ..Default::default()
+    };
+    site.admin.create_claim(claim("a")).await.expect("a claim");
+    let early = site.refused(defined("a", "n", RANGE)).await;
+    assert_eq!(early.code(), RefusalCode::OutOfRange);
+    assert!(
+        early.message.contains("claim move main/web/a@net1"),
+        "{early:?}"
+    );
+    let mut claims = v1::claims_client::ClaimsClient::new(site.berthd.channel().await);
+    let relocation = v1::MoveClaimRequest {
+        name: "main/web/a@net1".into(),
+        vswitch: "pods".into(),
+        ..Default::default()
+    };
+    claims.move_claim(relocation).await.expect("moved");
+    assert_eq!(site.given(defined("a", "n", RANGE)).await, "10.0.3.100");
+    let late = site.admin.create_claim(claim("b")).await.expect("a claim");
+    assert_eq!(late.into_inner().addresses, ["10.0.3.101"]);
+    let template = |slots| v1::SetClaimTemplateRequest {
+        cluster: "main".into(),
+        namespace: "web".into(),
+        name: "front".into(),
+        workload: "Deployment/front".into(),
+        vswitch: "pods".into(),
+        slots,
+        ..Default::default()
+    };
+    let too_many = claims.set_claim_template(template(2)).await;
+    let too_many = refusal(&too_many.expect_err("one address is left"));
+    assert!(
+        too_many.message.contains("10.0.3.100-10.0.3.102"),
+        "{too_many:?}"
+    );
+    claims
+        .set_claim_template(template(1))
+        .await
+        .expect("a template");
+
+    site.end(&defined("a", "n", RANGE)).await;
+    let mut edited = defined("a", "n", ("10.0.3.0/24", "10.0.3.200-202"));
+    edited.invoked_at_ms = 60_000;
+    assert_eq!(site.given(edited).await, "10.0.3.100");
+}
+
 /// Promise: a full range gets the addresses back that cool in it, and those that nodes keep warm.
 #[tokio::test]
 async fn a_full_range_gets_its_addresses_back() {

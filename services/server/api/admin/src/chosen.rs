@@ -3,7 +3,7 @@
 
 use super::AdminService;
 use berth_domain::Ledger;
-use berth_domain::address::{AddressRange, merge};
+use berth_domain::address::AddressRange;
 use berth_domain::choose::complete_sets;
 use berth_domain::command::Command;
 use berth_domain::outcome::Refusal;
@@ -11,6 +11,7 @@ use berth_domain::row::VSwitch;
 use berthd_api::grpc::decode;
 use berthd_api::grpc::principal::Caller;
 use berthd_leader::Requester;
+use berthd_replica::definition::describe_ranges;
 use berthd_replica::failure::Failure;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -78,18 +79,10 @@ impl AdminService {
     }
 }
 
-/// Returns the ranges from which to choose addresses in a vSwitch that was created automatically
-/// for CNI configurations. These are the ranges in those configurations. Other addresses in the
-/// subnet may belong to hosts on the LAN.
-///
-/// An empty result means that any address may be chosen.
+/// Returns the ranges of the vSwitch's CNI networks, from which a claim that requests no address
+/// gets one. An empty result means that any address may be chosen.
 pub(super) fn defined_ranges(vswitch: &VSwitch) -> Vec<AddressRange> {
-    let networks = vswitch.networks().iter().filter(|_| vswitch.is_managed());
-    merge(
-        networks
-            .flat_map(|network| network.ranges.clone())
-            .collect(),
-    )
+    vswitch.ranges_for_claim(&[])
 }
 
 /// Chooses the addresses for one claim, one for each IP family of the vSwitch.
@@ -112,17 +105,17 @@ pub(super) fn sets(
     named: &RequestedAddresses,
     partial: Vec<Vec<IpAddr>>,
 ) -> Result<Vec<IpAddr>, Refusal> {
-    let defined = defined_ranges(vswitch);
-    let ranges = if named.ranges.is_empty() {
-        &defined
-    } else {
-        &named.ranges
-    };
+    let ranges = &vswitch.ranges_for_claim(&named.ranges);
     let count = partial.len();
     complete_sets(ledger, vswitch, ranges, &named.own_cooling, partial).map_err(|short| {
         let name = &vswitch.name;
         let found = short.found;
         let reason = match short.why {
+            _ if named.ranges.is_empty() && !ranges.is_empty() => format!(
+                "not enough addresses are free in {}, to which the networks of vSwitch {name} are limited ({count} needed, {found} free); \
+                 release some, or widen a network's range",
+                describe_ranges(ranges)
+            ),
             Some(why) => format!("not enough of the requested addresses are free ({count} needed, {found} free): {why}"),
             None if !ranges.is_empty() => {
                 format!("not enough of the requested addresses are free ({count} needed, {found} free); specify more or other addresses")

@@ -109,7 +109,7 @@ fn with_other_family(ledger: &Ledger, claim: CreateClaim) -> Result<CreateClaim,
         first: *at,
         last: *at,
     };
-    let ranges: Vec<_> = claim.addresses.iter().map(single).collect();
+    let ranges = vswitch.ranges_for_claim(&Vec::from_iter(claim.addresses.iter().map(single)));
     let sets = vec![claim.addresses.clone()];
     let addresses = complete_sets(ledger, vswitch, &ranges, &BTreeSet::new(), sets).map_err(|_| Refusal::Invalid {
         field: "claim",
@@ -135,7 +135,8 @@ fn choose(
     let vswitch = ledger.vswitch(template.vswitch)?;
     let preferred = entries_of_slot(template, number);
     let choose_from = |ranges: &[AddressRange]| {
-        complete_sets(ledger, vswitch, ranges, own_cooling, vec![Vec::new()]).ok()
+        let ranges = vswitch.ranges_for_claim(ranges);
+        complete_sets(ledger, vswitch, &ranges, own_cooling, vec![Vec::new()]).ok()
     };
     Some(Command::CreateClaim(CreateClaim {
         name: template.name.slot(number),

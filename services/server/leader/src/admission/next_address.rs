@@ -87,6 +87,7 @@ fn complete(
         next.addresses = former;
     }
     let sets = vec![next.addresses.clone()];
+    let limits = vswitch.ranges_for_claim(&limits);
     let chosen = complete_sets(ledger, vswitch, &limits, &BTreeSet::new(), sets);
     next.addresses = chosen.map_err(|_| Refusal::Invalid {
         field: "vswitch",

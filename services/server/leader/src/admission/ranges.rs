@@ -8,7 +8,7 @@ use berth_domain::command::{Command, Note, NoteVSwitch};
 use berth_domain::id::{Namespace, NetworkName, NodeName, VSwitchId};
 use berth_domain::row::{NetworkRanges, VSwitch};
 use berth_domain::version::V7;
-use berthd_replica::definition::Definition;
+use berthd_replica::definition::{Definition, FIELD};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Allocated};
 use berthd_replica::versions::server_proposal;
@@ -55,16 +55,22 @@ impl AdmissionGate {
         let allocated = self.allocate_defined(request, definition).await;
         let name = match &allocated {
             Ok(done) if changed_ranges(request, definition, &done.vswitch).is_some() => {
-                done.vswitch.name.clone()
+                Some(done.vswitch.name.clone())
             }
             Err(Failure::RangeFull { vswitch, .. } | Failure::Cooling { vswitch, .. }) => {
-                vswitch.clone()
+                Some(vswitch.clone())
             }
+            // Store the ranges now, so that the pod's claim can be moved into them.
+            Err(Failure::OutOfRange { field: FIELD, .. }) => None,
             _ => return allocated,
         };
         let stored = async {
+            let defined = Arc::clone(definition);
             let row = self.reads.read_stale(move |ledger, _| {
-                let row = ledger.vswitch_named(&name);
+                let row = match &name {
+                    Some(name) => ledger.vswitch_named(name),
+                    None => defined.vswitch(ledger.vswitches()),
+                };
                 row.filter(|_| ledger.version() >= V7).cloned()
             });
             match row.await? {

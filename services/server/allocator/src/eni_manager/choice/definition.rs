@@ -18,6 +18,9 @@ use berthd_replica::failure::Failure;
 use berthd_replica::request::has_own_link;
 use std::sync::Arc;
 
+/// The most ranges that the command in an error message lists.
+const RANGES_ADVISED_MAX: usize = 8;
+
 /// The ways in which a network may deviate from its CNI configuration. A network gets these
 /// exceptions if it has pods from an earlier Berth release, which ignored parts of the
 /// configuration.
@@ -274,6 +277,44 @@ pub(super) fn check_requested(add: &Add) -> Result<(), Failure> {
             ),
         }),
     }
+}
+
+/// Checks that a claim's addresses are within the ranges that the network may use. An address
+/// outside them may belong to a host on the LAN, because the claim can be older than the first ADD
+/// that told Berth the ranges.
+///
+/// A claim that a pod has already used in this network is exempt. The ranges were then edited
+/// later, and an edit must not stop a pod that has a static address.
+pub(super) fn check_claim(add: &Add, claim: &Claim, world: &World<'_>) -> Result<(), Failure> {
+    let Some(definition) = &add.request.definition else {
+        return Ok(());
+    };
+    let network = &add.key.network;
+    let is_established =
+        claim.was_ever_used() && claim.network().is_none_or(|last| last == network);
+    let outside = claim.addresses.iter().find(|at| !definition.allows(**at));
+    let vswitch = world.view.vswitch_by_id(claim.vswitch);
+    let Some((address, vswitch)) = outside.filter(|_| !is_established).zip(vswitch) else {
+        return Ok(());
+    };
+    let name = &claim.name;
+    let ranges = definition.ranges.iter().take(RANGES_ADVISED_MAX);
+    let options = Vec::from_iter(ranges.map(|range| format!("--address {range}"))).join(" ");
+    let command = match name.template() {
+        Some(template) => format!("berthctl claim template set {template} {options}"),
+        None => format!(
+            "berthctl claim move {name} --vswitch {} {options}",
+            vswitch.name
+        ),
+    };
+    Err(Failure::OutOfRange {
+        field: FIELD,
+        address: *address,
+        reason: format!(
+            "of claim {name} is outside the ranges of network {network}, so another host may have it; widen the ranges, or run \
+             `{command}`. If an object in Kubernetes declares the claim, put those addresses into the object instead"
+        ),
+    })
 }
 
 fn refused(reason: String) -> Failure {
