@@ -338,6 +338,11 @@ name!(
     NodeUid, "node uid", 64, Text<38>, PLAIN, false
 );
 name!(
+    /// The UID of a Kubernetes Namespace. A namespace that is deleted and created again gets a new
+    /// UID.
+    NamespaceUid, "namespace uid", 64, Text<38>, PLAIN, false
+);
+name!(
     /// The name of a zone, which is a group of nodes that can use the same vSwitches. It is empty
     /// if the cluster has no zones.
     Zone, "zone", 63, Text<22>, PLAIN, true

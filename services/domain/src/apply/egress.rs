@@ -46,6 +46,13 @@ pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
             egress.spec = spec.clone();
             egress.is_ending = false;
         }
+        EgressChange::SetNamespace(uid) => {
+            egress.namespace_uid.clone_from(uid);
+            egress.is_suspended = false;
+        }
+        EgressChange::Suspend(uid) => {
+            egress.is_suspended |= egress.namespace_uid.as_ref() == Some(uid);
+        }
         EgressChange::Grant(node) => blocks::grant(context, claim, &mut egress, *node)?,
         EgressChange::Revoke(node) => {
             for block in &mut egress.blocks {

@@ -1,10 +1,10 @@
 //! The command that changes an egress claim, which is an address that pods share for outgoing
 //! connections.
 
-use crate::id::{ClaimId, NodeId, Revision, SessionEpoch};
+use crate::id::{ClaimId, NamespaceUid, NodeId, Revision, SessionEpoch};
 use crate::row::{EgressSpec, PortRange};
 use crate::stored::stored;
-use crate::version::{ClusterVersion, V11, V12};
+use crate::version::{ClusterVersion, V11, V12, V13};
 
 stored! {
     /// Changes an egress claim, which is an address that pods share for outgoing connections. The
@@ -75,6 +75,12 @@ stored! {
             node: NodeId = 1,
             blocks: Vec<PortRange> = 2,
         } = 11 hashed 11,
+        /// Records the UID of the namespace in which the claim is declared, and ends a suspension.
+        /// `None` means that the namespace is not known yet.
+        SetNamespace(uid: Option<NamespaceUid> = 1) = 12 hashed 12,
+        /// Stops the claim from selecting pods, because the namespace with this UID was deleted.
+        /// It has no effect if the claim has meanwhile been declared in another namespace.
+        Suspend(uid: NamespaceUid = 1) = 13 hashed 13,
     }
 }
 
@@ -82,6 +88,7 @@ impl EgressChange {
     /// Returns the cluster version that this change needs.
     pub(super) fn min_version(&self) -> ClusterVersion {
         match self {
+            Self::SetNamespace(_) | Self::Suspend(_) => V13,
             Self::Configure(spec) if !spec.except.is_empty() => V12,
             Self::Add { .. }
             | Self::Drain { .. }

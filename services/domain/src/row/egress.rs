@@ -6,7 +6,8 @@ mod blocks;
 pub use blocks::{BlockState, BlocksChange, PortBlock, PortRange};
 
 use super::LabelSelector;
-use crate::id::{NodeId, Revision};
+use crate::event::Writer;
+use crate::id::{NamespaceUid, NodeId, Revision};
 use crate::stored::stored;
 use ipnet::IpNet;
 
@@ -40,7 +41,21 @@ stored! {
         /// True if the claim was deleted. The row remains until all nodes have given up their port
         /// blocks and stopped announcing the address.
         pub is_ending: bool = 6,
+        /// The UID of the namespace in which the claim was declared. `None` until Kubernetes has
+        /// reported that namespace. Needs cluster version 13.
+        pub namespace_uid: Option<NamespaceUid> = 7 => (hash_namespace_uid),
+        /// True if the namespace with that UID was deleted. The claim then keeps its address, but
+        /// selects no pod, because a new namespace of the same name may belong to somebody else.
+        pub is_suspended: bool = 8 => (hash_suspended),
     }
+}
+
+fn hash_namespace_uid(egress: &Egress, to: &mut Writer<'_>) {
+    to.marked(7, &egress.namespace_uid);
+}
+
+fn hash_suspended(egress: &Egress, to: &mut Writer<'_>) {
+    to.marked(8, &egress.is_suspended);
 }
 
 stored! {

@@ -1,5 +1,5 @@
 //! Converts Namespaces into reports. The servers need their labels, because selectors can match
-//! pods by namespace.
+//! pods by namespace. They need their UIDs, so that a new namespace inherits no egress claim.
 
 use berth_proto::v1::NamespaceFact;
 use berth_proto::v1::facts_report::Report;
@@ -27,6 +27,7 @@ impl Object for Namespace {
             name: self.metadata.name,
             labels: self.metadata.labels,
             gone: false,
+            uid: self.metadata.uid,
         })
     }
 

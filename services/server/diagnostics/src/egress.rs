@@ -23,7 +23,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let mut selecting = BTreeMap::<&str, Vec<(&Claim, &Egress)>>::new();
     for (claim, egress) in ledger
         .egress_claims()
-        .filter(|(_, egress)| !egress.is_ending)
+        .filter(|(_, egress)| !egress.is_ending && !egress.is_suspended)
     {
         let name = &claim.name;
         let Some(status) = statuses.get(name) else {

@@ -21,6 +21,7 @@ pub use store::declared;
 pub use store::departure::Departure;
 pub use store::list::NamedPod;
 pub use store::named::{NamedList, Namer, NamespaceNamers};
+pub use store::namespaces::NamespaceLookup;
 pub use store::network::ClusterNetwork;
 pub use store::place::{NodeRegistrationDetails, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
 pub use store::pod_ips::{PodIp, is_outside};

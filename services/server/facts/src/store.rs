@@ -13,6 +13,7 @@ mod findings;
 pub mod list;
 mod load_test;
 pub mod named;
+pub mod namespaces;
 pub mod network;
 mod observed;
 pub mod place;

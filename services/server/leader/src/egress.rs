@@ -260,11 +260,18 @@ impl EgressController {
     pub async fn wait_for_status(&self, claim: &Claim) -> Option<ClaimStatus> {
         self.admission.reads.require_leader().ok()?;
         let spec = &claim.egress.as_ref()?.spec;
+        let revision = self
+            .admission
+            .reads
+            .read_stale(|ledger, _| ledger.revision());
+        let revision = revision.await.ok()?;
         self.round_requested.notify_one();
         let mut published = self.published.subscribe();
         let is_settled = |now: &Arc<Published>| {
             let status = now.plan.claims.get(&claim.name);
-            status.is_some_and(|status| status.spec == *spec && status.pending.is_none())
+            status.is_some_and(|status| {
+                status.revision >= revision && status.spec == *spec && status.pending.is_none()
+            })
         };
         drop(timeout(SETTLES_WITHIN, published.wait_for(is_settled)).await);
         let status = self.statuses().remove(&claim.name);
@@ -371,6 +378,8 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports, ledge
         now_ms: facts.now_ms(),
         ledger_ms,
         pod: &|row| facts.pod(&row.key.cluster, &row.pod.namespace, &row.pod.name),
+        namespace: &|name| facts.namespace_uid(&name.cluster, &name.namespace),
+        is_reported_since_bind: &|row| facts.is_current_since(&row.key.cluster, row.bound_wall_ms),
         is_out_of_service: &is_off,
         is_outdated: &is_outdated,
         zone: &|node| facts.node_registration_details(&node.name)?.zone,
@@ -432,6 +441,8 @@ fn port_range(block: &PortBlock) -> Option<PortRange> {
 fn reason(change: &EgressChange) -> &'static str {
     match change {
         EgressChange::Configure(_) => "the claim has a new spec",
+        EgressChange::SetNamespace(_) => "Kubernetes reports the claim's namespace",
+        EgressChange::Suspend(_) => "the claim's namespace was deleted",
         EgressChange::Grant(_) => "a node has a selected pod",
         EgressChange::Revoke(_) => "a node no longer needs its ports",
         EgressChange::Add { .. } => "a node needs ports for its selected pods",

@@ -34,6 +34,7 @@ mod members;
 mod metrics;
 mod multus;
 mod named;
+mod namespaces;
 mod network;
 mod network_policy;
 mod network_policy_outage;

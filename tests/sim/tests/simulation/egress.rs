@@ -288,6 +288,8 @@ impl Cluster {
             now_ms: self.now_ms,
             ledger_ms: self.now_ms,
             pod: &|_| Lookup::NoSource,
+            namespace: &|_| berthd_facts::NamespaceLookup::Unknown,
+            is_reported_since_bind: &|_| false,
             is_out_of_service: &|_| false,
             is_outdated: &|_| self.has_old_agents,
             zone: &|_| None,

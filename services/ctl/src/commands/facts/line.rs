@@ -75,6 +75,9 @@ pub enum Line {
         /// The namespace's labels.
         #[serde(default)]
         labels: HashMap<String, String>,
+        /// The namespace's UID.
+        #[serde(default)]
+        uid: String,
         /// True if the namespace has been deleted.
         #[serde(default)]
         gone: bool,
@@ -175,9 +178,17 @@ impl Line {
                 no_address,
                 ..v1::PodFact::default()
             }),
-            Self::Namespace { name, labels, gone } => {
-                Report::Namespace(v1::NamespaceFact { name, labels, gone })
-            }
+            Self::Namespace {
+                name,
+                labels,
+                uid,
+                gone,
+            } => Report::Namespace(v1::NamespaceFact {
+                name,
+                labels,
+                gone,
+                uid,
+            }),
             Self::Workload {
                 namespace,
                 name,

@@ -41,11 +41,13 @@ impl Egress {
             .any(|item| item.contains(char::is_alphanumeric))
     }
 
-    /// Returns true if this spec has an `except` list, but the ledger's `row` does not. That can
-    /// happen during an upgrade: an operator of release 0.8.0 applies the object, but ignores this
-    /// field.
+    /// Returns true if the object must be applied again, for one of these reasons:
+    /// - The claim is suspended, because an earlier namespace of the same name was deleted.
+    /// - This spec has an `except` list, but the ledger's `row` does not. That can happen during an
+    ///   upgrade: an operator of release 0.8.0 applies the object, but ignores this field.
     pub fn is_incomplete(&self, row: &Row) -> bool {
-        self.has_exceptions() && row.settings["egress"]["except"].is_null()
+        let stored = &row.settings["egress"];
+        stored["suspended"] == true || self.has_exceptions() && stored["except"].is_null()
     }
 
     /// Fails if the spec has an `except` list that the servers cannot store yet.
@@ -115,6 +117,9 @@ pub fn add_to_row(state: EgressStatus, row: &mut Row) {
     // every object again.
     if !spec.except.is_empty() {
         row.settings["egress"]["except"] = spec.except.into();
+    }
+    if state.is_suspended {
+        row.settings["egress"]["suspended"] = true.into();
     }
     let pods = state.pods.iter().take(PODS_MAX).map(|pod| &pod.name);
     row.status["state"] = "egress".into();
@@ -189,6 +194,22 @@ mod tests {
         assert!(declared("10.0.0.1").is_incomplete(&without));
         assert!(!declared("10.0.0.1").is_incomplete(&row(&["10.0.0.1/32"], Vec::new())));
         assert!(!declared(" ,").is_incomplete(&without));
+    }
+
+    /// Promise: an object is applied again while its claim is suspended, and only then.
+    #[test]
+    fn a_suspended_claim_is_declared_again() {
+        for is_suspended in [true, false] {
+            let status = EgressStatus {
+                is_suspended,
+                ..EgressStatus::default()
+            };
+            let row = Row::from(Claim {
+                egress: Some(Box::new(status)),
+                ..Claim::default()
+            });
+            assert_eq!(Egress::default().is_incomplete(&row), is_suspended);
+        }
     }
 
     /// Promise: the status has one entry for each node, however many blocks the node has.

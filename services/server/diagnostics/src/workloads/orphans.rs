@@ -34,12 +34,20 @@ impl Workloads<'_> {
         if name.template().is_some() {
             return None;
         }
-        let message = format!(
-            "claim {name} keeps its address, but {} is gone; unless that will be restored, free the address with \
-             `berthctl claim prune --namespace {}`, which first shows what it would delete",
-            self.orphaned_by(claim)?,
-            name.namespace
-        );
+        let gone = self.orphaned_by(claim)?;
+        let message = if name.is_egress() {
+            format!(
+                "egress claim {name} keeps its address, but selects no pod, because {gone} was deleted. To use it in a new namespace of \
+                 that name, apply its IPClaim again, or run `berthctl claim set {name}` with --pod-labels or --all-pods. To free the \
+                 address, run `berthctl claim delete {name}`"
+            )
+        } else {
+            format!(
+                "claim {name} keeps its address, but {gone} is gone; unless that will be restored, free the address with \
+                 `berthctl claim prune --namespace {}`, which first shows what it would delete",
+                name.namespace
+            )
+        };
         Some(Finding::new(
             Reason::ClaimOrphaned,
             Subject::named("Claim", name),
@@ -70,6 +78,11 @@ impl Workloads<'_> {
                 let row = self.ledger.claim_template(&name.template()?)?;
                 let gone = missing(&self.workload_of(row))?;
                 (self.slots(row).any(Claim::had_a_holder) && self.is_idle(row)).then_some(gone)
+            }
+            ClaimIdentity::Egress(_) => {
+                let egress = claim.egress.as_ref()?;
+                (egress.is_suspended && !egress.is_ending)
+                    .then(|| format!("namespace {}", name.namespace))
             }
             _ if ends_by_itself || !claim.had_a_holder() => None,
             ClaimIdentity::Vm(_) => self

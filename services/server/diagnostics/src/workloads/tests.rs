@@ -227,6 +227,42 @@ fn an_unreported_kind_is_not_gone() {
     assert_eq!(world.orphaned_by(SETTLED_AFTER_MS), None);
 }
 
+/// Promise: an egress claim is an orphan while it is suspended, even if a namespace has its name.
+/// The late suspension of an earlier namespace does not make it one.
+#[test]
+fn a_suspended_egress_claim_is_an_orphan() {
+    use berth_domain::command::{CreateClaim, EgressChange, SetEgress};
+    use berth_domain::row::{EgressSpec, PORTS_PER_NODE};
+
+    let mut world = World::new();
+    let to = berth_domain::version::V13;
+    world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
+    world.claim.identity = ClaimIdentity::parse("egress=partner").expect("a name");
+    world.apply(Command::CreateClaim(CreateClaim {
+        name: world.claim.clone(),
+        vswitch: world.ledger.vswitches().next().expect("one").id,
+        addresses: vec![ip("10.0.0.9")],
+        policy: Policy::Never,
+        security_groups: Vec::new(),
+    }));
+    let claim = world.ledger.claim_named(&world.claim).expect("created").id;
+    let uid = |text| berth_domain::id::NamespaceUid::new(text).expect("a name");
+    let spec = EgressSpec {
+        ports_per_node: PORTS_PER_NODE,
+        ..EgressSpec::default()
+    };
+    for (change, is_orphan) in [
+        (EgressChange::Configure(spec), false),
+        (EgressChange::SetNamespace(Some(uid("first"))), false),
+        (EgressChange::Suspend(uid("first")), true),
+        (EgressChange::SetNamespace(Some(uid("second"))), false),
+        (EgressChange::Suspend(uid("first")), false),
+    ] {
+        world.apply(Command::SetEgress(SetEgress { claim, change }));
+        assert_eq!(world.orphaned_by(SETTLED_AFTER_MS).is_some(), is_orphan);
+    }
+}
+
 /// Promise: a template with a wrong kind, name or label is told what to write, and one whose workload merely has no pods is left alone.
 #[test]
 fn a_mistaken_template_is_found() {

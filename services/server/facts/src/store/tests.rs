@@ -351,7 +351,7 @@ fn pods_are_named_with_their_namespace() {
     let namespace = v1::NamespaceFact {
         name: "web".into(),
         labels: [("team".to_owned(), "x".to_owned())].into(),
-        gone: false,
+        ..v1::NamespaceFact::default()
     };
     let mut on_its_host = pod("web-1", false);
     if let Report::Pod(fact) = &mut on_its_host {

@@ -2,6 +2,7 @@
 //! which nodes announce its address. This module does no I/O.
 
 mod announcers;
+mod namespace;
 mod ports;
 
 use super::plan::{
@@ -12,13 +13,14 @@ use berth_domain::command::{EgressChange, SetEgress};
 use berth_domain::id::{NodeId, NodeName, Revision, SessionEpoch};
 use berth_domain::row::{Allocation, Claim, Egress, Node};
 use berth_proto::v1::{EgressAssignment, EgressPod};
-use berthd_facts::Lookup;
+use berthd_facts::{Lookup, NamespaceLookup};
 use std::collections::BTreeSet;
 
 pub(super) struct ClaimPlanner<'a> {
     input: &'a Input<'a>,
     claim: &'a Claim,
     egress: &'a Egress,
+    namespace: NamespaceLookup,
     /// The part of the claim's configuration that is the same for all nodes. Its list of pods is
     /// empty.
     shared: EgressAssignment,
@@ -45,9 +47,11 @@ impl<'a> ClaimPlanner<'a> {
             input,
             claim,
             egress,
+            namespace: (input.namespace)(&claim.name),
             shared,
             status: ClaimStatus {
                 spec: egress.spec.clone(),
+                revision: input.ledger.revision(),
                 ..ClaimStatus::default()
             },
             nodes_with_unknown_pods: BTreeSet::new(),
@@ -58,18 +62,21 @@ impl<'a> ClaimPlanner<'a> {
     /// claim's namespace.
     pub fn add_to(mut self, plan: &mut Plan, pods: &[&Allocation]) {
         if !self.egress.is_ending {
-            for row in pods {
-                let verdict = self.select(row);
-                if verdict > plan.verdict(row.generation) {
-                    plan.verdicts.insert(row.generation, verdict);
+            if !self.is_suspended() {
+                for row in pods {
+                    let verdict = self.select(row);
+                    if verdict > plan.verdict(row.generation) {
+                        plan.verdicts.insert(row.generation, verdict);
+                    }
                 }
+                self.keep_strays();
             }
-            self.keep_strays();
             self.check_former_pods();
             self.check_announcement();
         }
         let claim = self.claim.id;
         let mut changes = self.release_confirmations();
+        changes.extend(self.namespace_change());
         changes.extend(self.port_changes());
         changes.extend(self.announcers());
         plan.commands.extend(
@@ -108,7 +115,7 @@ impl<'a> ClaimPlanner<'a> {
         let selector = &self.egress.spec.selector;
         let lookup = (self.input.pod)(row);
         let is_selected = match &lookup {
-            _ if selector.requirements.is_empty() => true,
+            _ if selector.requirements.is_empty() && self.is_in_own_namespace(row, &lookup) => true,
             Lookup::Known(fact, _) if is_same_pod(row, &fact.uid) => {
                 selector.mismatch(&**fact).is_none()
             }
@@ -121,8 +128,8 @@ impl<'a> ClaimPlanner<'a> {
             Lookup::NoSource if self.input.ledger.is_operator_dismissed(&row.key.cluster) => false,
             _ => {
                 let why = format!(
-                    "egress claim {} selects pods by their labels, and berth-operator has not reported those of pod {}; check that \
-                     berth-operator is running. If it cannot return, `berthctl operator dismiss --cluster {}` lets pods start \
+                    "egress claim {} selects pods by their namespace and labels, and berth-operator has not reported those of pod {}; \
+                     check that berth-operator is running. If it cannot return, `berthctl operator dismiss --cluster {}` lets pods start \
                      without the claim",
                     self.claim.name, pod.name, row.key.cluster
                 );

@@ -183,6 +183,8 @@ mod tests {
                 now_ms: 0,
                 ledger_ms: 0,
                 pod: &|_| Lookup::NoSource,
+                namespace: &|_| berthd_facts::NamespaceLookup::Unknown,
+                is_reported_since_bind: &|_| false,
                 is_out_of_service: &|_| is_out_of_service,
                 is_outdated: &|_| false,
                 zone: &|_| None,

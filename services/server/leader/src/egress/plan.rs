@@ -10,7 +10,7 @@ use berth_domain::command::SetEgress;
 use berth_domain::id::{ClaimName, Generation, NodeId, NodeName, Revision, SessionEpoch, Zone};
 use berth_domain::row::{Allocation, EgressSpec, Node};
 use berth_proto::v1::{EgressAssignment, EgressPod, NodeEgress, PortBlock, SyncEgressRequest};
-use berthd_facts::Lookup;
+use berthd_facts::{Lookup, NamespaceLookup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -36,6 +36,10 @@ pub struct Input<'a> {
     pub ledger_ms: u64,
     /// Looks up the Kubernetes pod that an allocation belongs to.
     pub pod: &'a dyn Fn(&Allocation) -> Lookup,
+    /// Looks up the Kubernetes namespace that has the name of a claim's namespace.
+    pub namespace: &'a dyn Fn(&ClaimName) -> NamespaceLookup,
+    /// Returns true if the operator has confirmed its reports since the allocation was made.
+    pub is_reported_since_bind: &'a dyn Fn(&Allocation) -> bool,
     /// Returns true if an administrator has marked the node as out of service.
     pub is_out_of_service: &'a dyn Fn(&Node) -> bool,
     /// Returns true if the agent of this session is too old to support egress claims.
@@ -93,6 +97,8 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default)]
 pub struct ClaimStatus {
     pub spec: EgressSpec,
+    /// The ledger revision from which this status was computed.
+    pub revision: Revision,
     /// The pods that the claim selects, grouped by node.
     pub pods: BTreeMap<NodeId, Vec<EgressPod>>,
     pub announcing: Vec<NodeName>,

@@ -280,7 +280,7 @@ fn a_namespace_is_waited_for() {
     let namespace = v1::NamespaceFact {
         name: "web".into(),
         labels: [("team".to_owned(), "x".to_owned())].into(),
-        gone: false,
+        ..v1::NamespaceFact::default()
     };
     play.say(&mut session, Report::Namespace(namespace));
     play.wake();

@@ -8,13 +8,14 @@ use super::{create, find, missing};
 use berth_domain::Ledger;
 use berth_domain::apply::check_egress_spec;
 use berth_domain::command::{Command, EgressChange, SetEgress};
-use berth_domain::id::ClaimName;
+use berth_domain::id::{ClaimName, RequestId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{EgressSpec, LabelSelector, PORTS_PER_NODE};
-use berth_domain::version::V12;
+use berth_domain::version::{V12, V13};
 use berth_proto::v1;
 use berthd_api::grpc::decode::{self, Decoded, invalid};
 use berthd_api::grpc::principal::Caller;
+use berthd_facts::NamespaceLookup;
 use berthd_leader::egress::ClaimStatus;
 use berthd_replica::failure::Failure;
 use ipnet::IpNet;
@@ -62,9 +63,52 @@ pub(crate) async fn set(
         claim: id_of().await?.ok_or_else(|| missing(&name))?,
         change: EgressChange::Configure(spec),
     });
-    service.propose(caller, change, command).await?;
+    service.propose(caller, change.clone(), command).await?;
+    let declared = declare_in_namespace(service, caller, change, &name).await;
+    declared.map_err(Failure::into_unknown_outcome)?;
     let changed = find(service, caller, name, false).await;
     changed.map_err(Failure::into_unknown_outcome)
+}
+
+/// Ties the claim to the namespace that has its namespace's name now. If an earlier namespace of
+/// that name was deleted, this lets the claim select pods again.
+async fn declare_in_namespace(
+    service: &AdminService,
+    caller: &Caller,
+    change: decode::Change,
+    name: &ClaimName,
+) -> Result<(), Failure> {
+    let reads = &service.backend.reads;
+    let current = reads.facts().namespace_uid(&name.cluster, &name.namespace);
+    let name = name.clone();
+    let command = reads.read(move |ledger| {
+        let claim = ledger
+            .claim_named(&name)
+            .filter(|_| ledger.version() >= V13)?;
+        let egress = claim.egress.as_ref()?;
+        let is_dismissed = ledger.is_operator_dismissed(&name.cluster);
+        let uid = match current {
+            NamespaceLookup::Present(uid) => Some(uid),
+            NamespaceLookup::Unknown if !egress.is_suspended && !is_dismissed => return None,
+            NamespaceLookup::Unknown | NamespaceLookup::Gone => None,
+        };
+        (egress.is_suspended || egress.namespace_uid != uid).then_some(SetEgress {
+            claim: claim.id,
+            change: EgressChange::SetNamespace(uid),
+        })
+    });
+    if let Some(command) = command.await? {
+        // The caller's request ID belongs to the command that has set the spec. An empty ID is
+        // always valid.
+        let change = decode::Change {
+            request_id: RequestId::new("").expect("allowed"),
+            ..change
+        };
+        service
+            .propose(caller, change, Command::SetEgress(command))
+            .await?;
+    }
+    Ok(())
 }
 
 fn spec(message: &v1::EgressSpec) -> Decoded<EgressSpec> {
@@ -189,6 +233,11 @@ pub(super) async fn status(
 }
 
 pub(super) fn add_status(shown: &mut v1::EgressStatus, status: Option<ClaimStatus>) {
+    if shown.is_suspended {
+        shown.unready = "its namespace was deleted, so it selects no pod until it is declared again; apply its IPClaim, or run \
+            `berthctl claim set` with --pod-labels or --all-pods".into();
+        return;
+    }
     let Some(status) = status else {
         shown.unready =
             "only a leader that has compared the claim with its pods can tell; ask again".into();

@@ -132,6 +132,7 @@ pub(super) fn claim_template(row: &ClaimTemplate) -> String {
 pub(super) fn egress(row: &Egress, name: impl Fn(NodeId) -> String) -> String {
     let mut parts = vec![match row.spec.selector.to_string().as_str() {
         _ if row.is_ending => "ending".to_owned(),
+        _ if row.is_suspended => "suspended".to_owned(),
         "" => "for all pods".to_owned(),
         selector => format!("for pods {selector}"),
     }];

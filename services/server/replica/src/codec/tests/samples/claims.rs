@@ -306,6 +306,8 @@ fn egress(number: u64) -> Option<Arc<Egress>> {
             former_announcers: vec![NodeId(number / 5)],
             revoked_at: Revision(number / 7),
             is_ending: number.is_multiple_of(3),
+            namespace_uid: number.is_multiple_of(5).then(namespace_uid),
+            is_suspended: number.is_multiple_of(7),
         })
     })
 }
@@ -324,6 +326,10 @@ pub(super) fn blocks_change() -> impl Strategy<Value = Change> {
             revoked_at: Revision(number / 3),
         }))
     })
+}
+
+fn namespace_uid() -> berth_domain::id::NamespaceUid {
+    berth_domain::id::NamespaceUid::new("uid-shop").expect("a name")
 }
 
 fn egress_spec(number: u64) -> EgressSpec {
@@ -345,7 +351,7 @@ fn egress_ports(number: u64) -> PortRange {
 fn set_egress(claim: ClaimId, number: u64) -> Command {
     let node = NodeId(number / 7);
     let ports = egress_ports(number);
-    let change = match number % 11 {
+    let change = match number % 13 {
         0 => EgressChange::Configure(egress_spec(number)),
         1 => EgressChange::Grant(node),
         2 => EgressChange::Revoke(node),
@@ -367,6 +373,8 @@ fn set_egress(claim: ClaimId, number: u64) -> Command {
             node,
             blocks: vec![ports; (number % 3) as usize],
         },
+        10 => EgressChange::SetNamespace(number.is_multiple_of(2).then(namespace_uid)),
+        11 => EgressChange::Suspend(namespace_uid()),
         _ => EgressChange::Reported { node, ports },
     };
     Command::SetEgress(SetEgress { claim, change })
