@@ -45,6 +45,10 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const USER_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("berth/", env!("CARGO_PKG_VERSION")));
 
+/// The header in which a client sends the IP address of its own end of the connection. The servers
+/// use it to tell a clone of a machine from a reboot, even if a proxy or NAT hides that address.
+pub const LOCAL_ADDRESS_HEADER: &str = "berth-local-address";
+
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// A connection to a gRPC server, without any retries. Clones share the connection, and tonic's
@@ -53,6 +57,8 @@ pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 pub struct Channel {
     sender: SendRequest<Bytes>,
     origin: Uri,
+    /// The value of [`LOCAL_ADDRESS_HEADER`]. `None` on a Unix socket.
+    local_address: Option<HeaderValue>,
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -73,8 +79,9 @@ pub(crate) fn host(origin: &Uri) -> &str {
     origin.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// A connected stream, and the server's certificate if the stream uses TLS.
-type Dialled = (Box<dyn Stream>, Option<PeerCertificate>);
+/// A connected stream, the server's certificate if the stream uses TLS, and the stream's local
+/// address if it uses TCP.
+type Dialled = (Box<dyn Stream>, Option<PeerCertificate>, Option<IpAddr>);
 
 async fn dial_in_time(
     endpoint: &str,
@@ -95,19 +102,22 @@ async fn dial(
     pem: Option<&Pem>,
 ) -> Result<Dialled, Failure> {
     if let Some(path) = endpoint.strip_prefix("unix://") {
-        return Ok((Box::new(UnixStream::connect(path).await?), None));
+        return Ok((Box::new(UnixStream::connect(path).await?), None, None));
     }
     if origin.scheme_str() != Some("https") {
-        return Ok((Box::new(dial_tcp(origin, address, 80).await?), None));
+        let stream = dial_tcp(origin, address, 80).await?;
+        let local = stream.local_addr()?.ip();
+        return Ok((Box::new(stream), None, Some(local)));
     }
     let pem = pem.ok_or("an https endpoint needs a CA certificate, but none is configured")?;
     let (connector, name) = pem.connector(host(origin))?;
     let (reader, writer) = dial_tcp(origin, address, 443).await?.into_split();
+    let local = reader.local_addr()?.ip();
     let socket = tokio::io::join(ReadAhead::new(reader), writer);
     let stream = connector.connect(name, socket).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let server = pem.authorities.peer(chain.to_vec());
-    Ok((Box::new(stream), server))
+    Ok((Box::new(stream), server, Some(local)))
 }
 
 /// Connects over TCP. If the name has several addresses, the attempts start shortly after one
@@ -163,7 +173,7 @@ impl Channel {
     ) -> Result<Self, Failure> {
         let origin = origin(endpoint)?;
         let attempt = |address| dial_in_time(endpoint, &origin, address, pem);
-        let (stream, server) = hosts.connect(host(&origin), attempt).await?;
+        let (stream, server, local) = hosts.connect(host(&origin), attempt).await?;
         let (socket, last_read) = Socket::new(stream);
         let authorities = pem.map(|pem| pem.authorities.clone());
         let invalid = async move { Some(files?.until_invalid(&server?, authorities?).await) };
@@ -190,7 +200,12 @@ impl Channel {
                 () = gone => {}
             }
         });
-        Ok(Self { sender, origin })
+        let local_address = local.and_then(|local| local.to_string().try_into().ok());
+        Ok(Self {
+            sender,
+            origin,
+            local_address,
+        })
     }
 
     /// Returns false if the connection has broken, or if the server has asked for a new one.
@@ -245,6 +260,9 @@ impl Channel {
         headers.insert(header::TE, const { HeaderValue::from_static("trailers") });
         headers.insert(header::CONTENT_TYPE, CONTENT_TYPE);
         headers.insert(header::USER_AGENT, USER_AGENT);
+        if let Some(address) = self.local_address.take() {
+            headers.entry(LOCAL_ADDRESS_HEADER).or_insert(address);
+        }
         let mut uri = self.origin.into_parts();
         uri.path_and_query = path;
         let mut request = http::Request::new(());

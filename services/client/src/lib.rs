@@ -33,7 +33,7 @@ mod call;
 mod route;
 
 mod channel;
-pub use channel::Channel;
+pub use channel::{Channel, LOCAL_ADDRESS_HEADER};
 pub mod http2;
 mod read_ahead;
 

@@ -38,6 +38,7 @@ mod merge_copy;
 mod migration;
 mod move_claim;
 mod next_address;
+mod note_boot;
 mod note_claim;
 mod note_clock_step;
 mod note_cloud;
@@ -202,6 +203,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::ExpireSession(command) => expire_session::decide(context, command),
         Command::SetFence(command) => set_fence::decide(context, command),
         Command::RefuseBoot(command) => refuse_boot::decide(context, command),
+        Command::NoteBoot(command) => note_boot::decide(context, command),
         Command::Forget(command) => forget::decide(context, command),
         Command::NoteClockStep(step) => note_clock_step::decide(context, step),
         Command::SetEgress(command) => egress::decide(context, command),

@@ -54,7 +54,7 @@ pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
 pub use pool::{DeleteNodePool, SetNodeGroups, SetNodePool};
 pub use release::{Proof, Release};
 pub use session::{
-    ExpireSession, FenceChange, OpenSession, RefuseBoot, SetFence, SetNodeEndpoint,
+    ExpireSession, FenceChange, NoteBoot, OpenSession, RefuseBoot, SetFence, SetNodeEndpoint,
     SetNodeIdentity, SetNodeUid,
 };
 pub use withhold::Withhold;
@@ -151,6 +151,8 @@ stored! {
         /// Records that a boot ID belongs to a second machine that uses the same node name. Without
         /// this record, a later leader could mistake that machine for the rebooted node.
         RefuseBoot(command: RefuseBoot) = 591 hashed 191,
+        /// Records the IP address from which a boot calls, which tells a clone from a reboot.
+        NoteBoot(command: NoteBoot) = 1306 hashed 206,
         /// Drops the rows of free addresses, so that the ledger does not keep growing over time.
         Forget(command: Forget) = 592 hashed 192,
         /// Records that the leader's wall clock has jumped, so that wrong timestamps in the history
@@ -649,6 +651,7 @@ pub const NAMES: &[&str] = &[
     "set-node-identity",
     "set-node-uid",
     "refuse-boot",
+    "note-boot",
     "forget",
     "note-clock-step",
     "set-egress",
@@ -733,6 +736,7 @@ impl Command {
             Self::SetNodeGroups(_) => "set-node-groups",
             Self::SetNodeIdentity(_) => "set-node-identity",
             Self::RefuseBoot(_) => "refuse-boot",
+            Self::NoteBoot(_) => "note-boot",
             Self::Forget(_) => "forget",
             Self::NoteClockStep(_) => "note-clock-step",
             Self::SetEgress(_) => "set-egress",

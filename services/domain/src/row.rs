@@ -10,12 +10,14 @@ use crate::id::*;
 use crate::outcome::Outcome;
 use crate::stored::stored;
 use crate::version::ClusterVersion;
+use boots::hash_boots;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 mod acknowledgement;
 mod address_state;
 mod bgp_peer;
+mod boots;
 mod change;
 mod claim;
 mod claim_template;
@@ -41,6 +43,7 @@ mod transition;
 pub use acknowledgement::Acknowledgement;
 pub use address_state::{AddressState, OnEni};
 pub use bgp_peer::{BgpPeer, Community, NodeNames, Password};
+pub use boots::{BOOT_ADDRESSES_MAX, BootAddresses};
 pub use change::{Change, Record};
 pub use claim::{Claim, ClaimState, LastUse, LifeCycle, Lost, Migration, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
@@ -165,6 +168,9 @@ stored! {
         /// recovery for which this node sent that report itself, identified by [`Recovery::began`].
         /// Recorded only for nodes in a pool.
         pub reported_in: Option<Revision> = 810 => (hash_reported),
+        /// The node's recent boots, and all that have allocations, each with the IP addresses from
+        /// which it has called. The last one has called most recently. Needs cluster version 13.
+        pub boots: Vec<BootAddresses> = 1300 => (hash_boots),
     }
 }
 

@@ -91,6 +91,7 @@ async fn serve_connection(connection: Connection, router: Router) {
         credential,
         local,
         mut closing,
+        ..
     } = connection;
     let peer = credential.as_ref().map(|own| Arc::clone(&own.certificate));
     if peer.is_some() {

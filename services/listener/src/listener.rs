@@ -65,6 +65,8 @@ pub struct Connection {
     pub credential: Option<Credential>,
     /// The local address that the client connected to.
     pub local: SocketAddr,
+    /// The address that the client connected from.
+    pub remote: SocketAddr,
     /// Notified when the listener starts to shut down. The listener then waits until this receiver
     /// is dropped.
     pub closing: watch::Receiver<()>,
@@ -192,6 +194,7 @@ async fn open(
     mut closing: watch::Receiver<()>,
 ) -> Option<Connection> {
     let local = port.configure(&stream).ok()?;
+    let remote = stream.peer_addr().ok()?;
     let (socket, credential): (Box<dyn Socket>, _) = match acceptor {
         None => (Box::new(stream), None),
         Some(acceptor) => {
@@ -209,6 +212,7 @@ async fn open(
         slot,
         credential,
         local,
+        remote,
         closing,
     })
 }

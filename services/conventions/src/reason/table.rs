@@ -254,6 +254,9 @@ reasons! {
         DuplicateNodeName(Node: Error) alert "BerthCheckFails",
             "two machines use one node's name",
             "rename one, or remove the old node";
+        OldBootKeepsAddresses(Node: Warning) alert "",
+            "the node has booted at another IP address, so the pods of its old boot may still run on another machine",
+            "if that machine is off, or has only got a new IP address, run `berthctl allocation release --node NODE --boot-id ID`";
         AnotherMachine(Node: Warning, Pod: Warning) alert "",
             "a request was refused, because the node's name belongs to another machine",
             "rename the machine, or remove the old node";

@@ -205,7 +205,9 @@ impl<'a, 'b> ReportProcessor<'a, 'b> {
                 .addresses
                 .iter()
                 .any(|at| self.pending_states.contains_key(at));
-            if is_replaced || self.reported_keys.contains(&*bound.key) {
+            // The report says nothing about the pods of a machine that had the node's name before.
+            let is_elsewhere = context.ledger.is_displaced(bound);
+            if is_replaced || is_elsewhere || self.reported_keys.contains(&*bound.key) {
                 continue;
             }
             let mut changes = Vec::new();

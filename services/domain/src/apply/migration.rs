@@ -151,7 +151,10 @@ fn end_standby(
     // An imported sandbox may have no boot ID. In that case, a different boot ID does not prove a
     // reboot.
     let has_boot = !row.boot.as_str().is_empty() || context.ledger.version() < V7;
-    let has_rebooted = has_boot && row.node == command.node && row.boot != command.boot;
+    let has_rebooted = has_boot
+        && row.node == command.node
+        && row.boot != command.boot
+        && !session::may_run_beside(context, row, &command.boot);
     if has_rebooted || session::is_fenced_by_expiry(context, row) {
         ended.push(row.clone());
         return Ok(());

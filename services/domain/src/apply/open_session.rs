@@ -1,5 +1,5 @@
 //! Opens or updates the session of a node's agent. A session with a new boot ID releases all
-//! allocations from the node's earlier boots.
+//! allocations from the node's earlier boots, except those of a boot at another IP address.
 
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, invalid, recovering, session};
@@ -100,7 +100,7 @@ fn begin_session(context: &Context, command: &OpenSession) -> Decision {
     let previous = context.ledger.session(command.node);
     let same_boot = previous.filter(|row| row.boot == command.boot && command.fences);
     let epoch = SessionEpoch(context.revision.0);
-    let gone: Vec<_> = allocations_of_earlier_boots(context, command)
+    let earlier: Vec<_> = allocations_of_earlier_boots(context, command)
         .cloned()
         .collect();
     let after = Session {
@@ -110,7 +110,7 @@ fn begin_session(context: &Context, command: &OpenSession) -> Decision {
         fences_since: fences_since(context, command, previous),
         fenced: same_boot.map_or(Revision(0), |row| row.fenced),
         expired: None,
-        ended_boots: collect_ended_boots(before.as_deref(), &gone, &command.boot),
+        ended_boots: collect_ended_boots(before.as_deref(), &earlier, &command.boot),
         long_lease: command.long_lease.then_some(context.revision),
         refused_boots: Vec::from_iter(before.iter().flat_map(|row| row.refused_boots.clone())),
     };
@@ -119,7 +119,7 @@ fn begin_session(context: &Context, command: &OpenSession) -> Decision {
         before,
         after: Some(Arc::new(after)),
     }];
-    for allocation in &gone {
+    for allocation in earlier.iter().filter(|row| is_gone(context, command, row)) {
         ending::end(context, &mut changes, allocation, Ending::default());
         changes.push(ending::allocation_removal(allocation));
     }
@@ -127,6 +127,7 @@ fn begin_session(context: &Context, command: &OpenSession) -> Decision {
         .ledger
         .strays()
         .filter(|row| row.node == command.node && is_earlier_boot(&row.boot, command))
+        .filter(|row| !session::may_run_beside(context, &row.allocation(), &command.boot))
         .cloned()
         .collect();
     recovering::end_strays(context, &mut changes, &strays, 0);
@@ -145,6 +146,13 @@ fn is_earlier_boot(boot: &BootId, command: &OpenSession) -> bool {
     !boot.as_str().is_empty() && *boot != command.boot
 }
 
+/// Returns true if the sandbox of an earlier boot can no longer use its addresses. Either the
+/// machine has rebooted, or it has blocked the static address because its own session has expired.
+fn is_gone(context: &Context, command: &OpenSession, row: &Allocation) -> bool {
+    !session::may_run_beside(context, row, &command.boot)
+        || row.claim.is_some() && session::is_fenced_by_expiry(context, row)
+}
+
 fn allocations_of_earlier_boots<'a>(
     context: &Context<'a>,
     command: &'a OpenSession,
@@ -157,11 +165,11 @@ fn allocations_of_earlier_boots<'a>(
 /// `ENDED_BOOTS_MAX` are kept.
 fn collect_ended_boots(
     before: Option<&Session>,
-    gone: &[Arc<Allocation>],
+    earlier: &[Arc<Allocation>],
     now: &BootId,
 ) -> Vec<BootId> {
     let known = before.iter().flat_map(|row| &row.ended_boots);
-    let seen = gone.iter().map(|row| &row.boot);
+    let seen = earlier.iter().map(|row| &row.boot);
     let last = before.iter().map(|row| &row.boot);
     let mut ended: Vec<BootId> = Vec::new();
     for boot in known.chain(seen).chain(last).filter(|boot| *boot != now) {

@@ -54,6 +54,7 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
         joined: command.joined,
         reported_in: known.and_then(|node| node.reported_in),
         usable: known.and_then(|node| node.usable),
+        boots: known.map_or_else(Vec::new, |node| node.boots.clone()),
         fences: known.map(|node| node.fences.clone()).unwrap_or_default(),
         endpoint: known.and_then(|node| node.endpoint.clone()),
         uid: known.and_then(|node| node.uid.clone()),

@@ -73,7 +73,12 @@ fn release_attachment(context: &Context, command: &Release) -> Decided {
     session::check_absence_confirmed(command, allocation)?;
     let is_late = allocation.boot != command.boot
         && session::is_of_ended_boot(context, command, allocation.node);
+    // A clone's runtime deletes the sandboxes that it finds on the copied disk, although they still
+    // run on the original machine.
+    let is_from_clone = command.proof.is_from_runtime()
+        && session::may_run_beside(context, allocation, &command.boot);
     if is_late
+        || is_from_clone
         || is_from_other_node(command, allocation)
         || is_invoked_before_add(command, allocation)
     {

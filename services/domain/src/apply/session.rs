@@ -180,6 +180,17 @@ pub(super) fn is_fenced_by_expiry(context: &Context, holder: &Allocation) -> boo
     let vswitch = context.ledger.vswitch(holder.vswitch);
     let claim = holder.claim.unwrap_or_default();
     session
+        .filter(|_| !context.ledger.is_unknown_to_agent(holder))
         .zip(vswitch)
         .is_some_and(|(session, vswitch)| session.proves_fenced(holder.generation, claim, vswitch))
+}
+
+/// Returns true if the allocation's sandbox may still run, although `boot` now calls under its
+/// node's name. The two boots have different IP addresses, so one may be a clone of the other.
+pub(super) fn may_run_beside(context: &Context, row: &Allocation, boot: &BootId) -> bool {
+    row.boot != *boot
+        && context
+            .ledger
+            .node(row.node)
+            .is_some_and(|node| node.may_run_side_by_side(&row.boot, boot))
 }

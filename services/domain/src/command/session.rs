@@ -5,6 +5,7 @@ use crate::id::{
 };
 use crate::row::{NodeEndpoint, TunnelledNetwork};
 use crate::stored::stored;
+use std::net::IpAddr;
 
 stored! {
     /// Opens a session for a node's agent, or continues the open session of the same boot. A new
@@ -57,6 +58,18 @@ stored! {
         pub node: NodeId = 1,
         /// The other machine's boot ID.
         pub boot: BootId = 2,
+    }
+}
+
+stored! {
+    /// Records that a boot of a node has called from this IP address, and makes it the node's most
+    /// recent caller. Changes nothing if both are already recorded.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct NoteBoot {
+        pub node: NodeId = 1,
+        pub boot: BootId = 2,
+        /// The IP address of the calling machine.
+        pub address: IpAddr = 3,
     }
 }
 

@@ -73,6 +73,7 @@ impl Command {
             Self::BindAll(all) if all.binds.iter().any(|bind| bind.owners.is_some()) => V9,
             Self::SetClaimTemplate(set) if set.template.selector.is_some() => V9,
             Self::SetFence(_) => V9,
+            Self::NoteBoot(_) => crate::version::V13,
             Self::CreateVSwitch(create) if create.overlay_fencing => V9,
             Self::SetVSwitch(set) if set.overlay_fencing => V9,
             Self::Import(import) if import.steps.iter().any(ImportStep::has_overlay_fencing) => V9,

@@ -7,7 +7,7 @@ use crate::row::{Allocation, Change, ClaimState};
 use std::sync::Arc;
 
 /// Checks that no session or allocation belongs to one of its node's previous boots (invariant
-/// A10).
+/// A10). The exception is a boot at another IP address, which may be on a machine that still runs.
 pub(super) fn none_from_ended_boots(ledger: &Ledger) -> Result<(), Violation> {
     for session in ledger.sessions_from(crate::id::NodeId(0)) {
         let node = session.node;
@@ -20,7 +20,9 @@ pub(super) fn none_from_ended_boots(ledger: &Ledger) -> Result<(), Violation> {
                 ),
             );
         }
-        let dead = |row: &&Arc<Allocation>| session.has_ended(&row.boot);
+        let dead = |row: &&Arc<Allocation>| {
+            session.has_ended(&row.boot) && !ledger.is_unknown_to_agent(row)
+        };
         if let Some(row) = ledger.node_allocations(node).find(dead) {
             let what = format!(
                 "allocation {} remains from an earlier boot of its node ({})",

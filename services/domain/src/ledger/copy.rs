@@ -248,7 +248,7 @@ impl Ledger {
             && self.node(pod.node).is_some_and(|node| node.pool.is_none())
             && self
                 .last_session(pod.node)
-                .is_none_or(|session| session.boot == pod.boot)
+                .is_none_or(|session| session.boot == pod.boot || self.is_displaced(pod))
     }
 
     fn install_pod(&mut self, pod: &Arc<Allocation>) {

@@ -62,6 +62,35 @@ impl Ledger {
                 || self.node_allocations(session.node).any(became_static))
     }
 
+    /// Returns true if the allocation is kept for a boot that may still run, although a boot at
+    /// another IP address has taken over its node's name.
+    pub fn is_displaced(&self, row: &Allocation) -> bool {
+        let session = self.last_session(row.node).map(|session| &**session);
+        self.node(row.node)
+            .is_some_and(|node| node.is_displaced(&row.boot, session))
+    }
+
+    /// Returns the node's allocations for which [`Self::is_displaced`] is true. It reads no
+    /// allocation unless the node has a displaced boot.
+    pub fn displaced_allocations(&self, node: NodeId) -> impl Iterator<Item = &Arc<Allocation>> {
+        let session = self.last_session(node).map(|session| &**session);
+        let displaced = self.node(node).filter(|row| {
+            let mut boots = row.boots.iter();
+            boots.any(|known| row.is_displaced(&known.boot, session))
+        });
+        displaced
+            .into_iter()
+            .flat_map(|row| self.node_allocations(row.id))
+            .filter(|row| self.is_displaced(row))
+    }
+
+    /// Returns true if the allocation is from a boot that has lost its node's session to a boot at
+    /// another IP address.
+    pub(crate) fn is_unknown_to_agent(&self, row: &Allocation) -> bool {
+        let known = self.node(row.node).zip(self.last_session(row.node));
+        known.is_some_and(|(node, session)| node.has_lost_session(&row.boot, session))
+    }
+
     pub(super) fn set_session(&mut self, node: NodeId, after: Option<Arc<Session>>) {
         match after {
             Some(row) => self.sessions.insert(node, row),

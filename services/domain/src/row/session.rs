@@ -20,7 +20,8 @@ stored! {
     pub struct Session {
         /// The node whose agent has the session.
         pub node: NodeId = 1,
-        /// The node's boot ID. No sandbox from another boot can still be running.
+        /// The node's boot ID. No sandbox from another boot can still be running, unless that boot
+        /// had another IP address.
         pub boot: BootId = 2,
         /// Identifies the session. It is the revision that opened the session.
         pub epoch: SessionEpoch = 3,

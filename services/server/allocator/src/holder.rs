@@ -4,8 +4,8 @@
 //! | Proof that the pod is gone | How long it must hold |
 //! |---|---|
 //! | The node's agent has blocked the sandbox. It is asked to once Kubernetes has given up on the pod. | at once |
-//! | The node's runtime makes calls only with a different boot ID. | 10 s |
-//! | A ready kubelet reports a different boot ID. Another machine's kubelet counts only at the old IP address, or if the Node and the pod were deleted. | 60 s |
+//! | The node's runtime makes calls only with a different boot ID, from the old IP address. | 10 s |
+//! | A ready kubelet reports a different boot ID at the old IP address. Another machine's kubelet also counts if the Node and the pod were deleted. | 60 s |
 //! | The node is out of service, or both the node and the pod are deleted. | 30 s, unless a pod is waiting |
 //! | The pod had terminated before it was deleted, and its kubelet is ready. | 90 s |
 //! | Only if a pod is waiting: the cloud reports the instance as off, a lease has expired, or [the overlay](overlay) drops the pod's packets. | at once |
@@ -36,6 +36,7 @@ use berth_proto::v1::NodeFact;
 use berthd_facts::{Facts, Kubelet, Lookup, NodeGone};
 use berthd_replica::planted::{self, Planted};
 use std::cell::{LazyCell, OnceCell};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// A node's old boot counts as ended once all of the node's calls have had a new boot ID for this
@@ -183,7 +184,10 @@ impl<'a> Judge<'a> {
     /// Decides whether the pod that holds an allocation is gone. This covers dynamic addresses, and
     /// static ones with any kind of claim and fencing.
     pub(crate) fn verdict(&self, case: Case<'_>) -> Verdict {
-        let by_fence = if case.is_awaited {
+        // If a machine at another IP address has the node's session, its agent cannot block the pod.
+        let session = self.rows.session(case.node.id);
+        let can_fence = session.is_none_or(|row| !case.node.has_lost_session(&case.row.boot, row));
+        let by_fence = if case.is_awaited && can_fence {
             self.by_fence(case)
         } else {
             Verdict::Stays
@@ -191,7 +195,7 @@ impl<'a> Judge<'a> {
         if !matches!(by_fence, Verdict::Stays | Verdict::Unmet(_)) {
             return by_fence;
         }
-        let has_veto = match self.rows.session(case.node.id) {
+        let has_veto = match session {
             Some(session) => session.expired.is_none(),
             None => self.sessions.is_just_recovered(),
         };
@@ -204,7 +208,7 @@ impl<'a> Judge<'a> {
         match proof {
             Some(proof) if has_veto || self.may_still_send(case) => Verdict::Vetoed(proof),
             Some(proof) => Verdict::Gone(proof),
-            None if !case.is_awaited => by_fence,
+            None if !case.is_awaited || !can_fence => by_fence,
             None if self.can_detach(case) => Verdict::Detach,
             None => self.by_agent(case).map_or(by_fence, Verdict::Block),
         }
@@ -365,7 +369,7 @@ impl<'a> Judge<'a> {
                 is_ready: true,
                 boot,
             } if !is_same_boot && !boot.is_empty() && !row.boot.as_str().is_empty() => {
-                (OTHER_BOOT_FOR_MS, self.by_other_boot(case)?)
+                (OTHER_BOOT_FOR_MS, self.by_other_boot(case, boot)?)
             }
             _ if !is_same_boot && self.has_rebooted(row) => {
                 (0, format!("node {name} has rebooted"))
@@ -394,7 +398,7 @@ impl<'a> Judge<'a> {
     /// normally proves that the pod is gone, and the function returns a description of that proof.
     /// It returns `None` if the kubelet is on another machine, and the pod's own machine may still
     /// be running.
-    fn by_other_boot(&self, case: Case<'_>) -> Option<String> {
+    fn by_other_boot(&self, case: Case<'_>, kubelet_boot: &str) -> Option<String> {
         let Case { row, node, .. } = case;
         let name = &node.name;
         let holder = Machine::seen_once(Sighting {
@@ -402,12 +406,26 @@ impl<'a> Judge<'a> {
             boot: row.boot.as_str(),
         });
         if !self.kubelet_matches(node, holder, |relation| relation == Relation::OtherMachine) {
-            return Some(format!("node {name} has rebooted"));
+            // A clone has the same machine ID, so the IP address must be the same too.
+            let old = node.addresses_of_boot(&row.boot);
+            let calls_from_old_address = node.boots.iter().any(|known| {
+                known.boot.as_str() == kubelet_boot
+                    && !node.may_run_side_by_side(&row.boot, &known.boot)
+            });
+            let is_reboot = old.is_empty() || calls_from_old_address || self.node_lists(node, old);
+            return is_reboot.then(|| format!("node {name} has rebooted"));
         }
         let last_call_ms_ago = self.sessions.boot_heard_ms_ago(node.id, &row.boot);
         let is_silent = last_call_ms_ago.is_none_or(|ms_ago| ms_ago >= REBOOTED_FOR_MS);
-        (is_silent && self.is_replaced(row, node))
+        let has_old_address = self.node_lists(node, node.addresses_of_boot(&row.boot));
+        (is_silent && (has_old_address || self.is_replaced(row, node)))
             .then(|| format!("another machine has become node {name}"))
+    }
+
+    /// Returns true if the node's Kubernetes Node lists one of these IP addresses.
+    fn node_lists(&self, node: &Node, addresses: &[IpAddr]) -> bool {
+        let listed = self.facts.node_addresses(&node.name.to_lowercase());
+        addresses.iter().any(|at| listed.contains(at))
     }
 
     /// Returns true if the allocation's machine has been replaced by the machine that the Node now
@@ -424,8 +442,7 @@ impl<'a> Judge<'a> {
         if old.uid.zip(new.uid).is_some_and(|(old, new)| old != new) {
             return has_left(self.facts, row);
         }
-        let addresses = self.facts.node_addresses(&name);
-        old.addresses.iter().any(|at| addresses.contains(at))
+        self.node_lists(node, &old.addresses)
     }
 
     /// Returns true if the address may be unassigned from the old pod's ENI. The pod must be gone
@@ -485,7 +502,10 @@ impl<'a> Judge<'a> {
     }
 
     fn has_rebooted(&self, row: &Allocation) -> bool {
-        let over_for = || self.sessions.rebooted_ms_ago(row.node, &row.boot);
+        let over_for = || {
+            self.sessions
+                .rebooted_ms_ago(self.rows.node(row.node)?, &row.boot)
+        };
         !row.boot.as_str().is_empty() && over_for().is_some_and(|ms| ms >= REBOOTED_FOR_MS)
     }
 

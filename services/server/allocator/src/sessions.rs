@@ -45,7 +45,7 @@ use berth_actors::Clock;
 use berth_domain::id::{
     AttachmentKey, BootId, Generation, NodeId, NodeName, Revision, SessionEpoch, VSwitchId,
 };
-use berth_domain::row::Session;
+use berth_domain::row::{Node, Session};
 use berthd_replica::failure::Failure;
 use bridges::Bridges;
 use state::SessionsState;
@@ -213,11 +213,14 @@ impl Sessions {
     }
 
     /// Checks whether the node has rebooted since `boot`. Returns how long its container runtime
-    /// has been calling only from a later boot. Returns `None` if `boot` may still be the current
-    /// one.
-    pub(crate) fn rebooted_ms_ago(&self, node: NodeId, boot: &BootId) -> Option<u64> {
+    /// has been calling only from a later boot at the same IP address. Returns `None` if `boot` may
+    /// still be running.
+    pub(crate) fn rebooted_ms_ago(&self, node: &Node, boot: &BootId) -> Option<u64> {
         let now_ms = self.clock.now_ms();
-        self.state().boots.rebooted_ms_ago(node, boot, now_ms)
+        let is_same_machine = |other: &BootId| !node.may_run_side_by_side(boot, other);
+        self.state()
+            .boots
+            .rebooted_ms_ago(node.id, boot, now_ms, is_same_machine)
     }
 
     /// Returns the time since the node's container runtime last made a call, or `None` if this

@@ -5,10 +5,15 @@ use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{BootId, NodeName};
+use berth_domain::row::Node;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::sessions::{Difference, NetworkProblem, Rival};
 use berthd_leader::Backend;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+
+/// The most addresses that one finding lists. Any further ones are only counted.
+const ADDRESSES_NAMED_MAX: usize = 16;
 
 pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -35,6 +40,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             let subject = Subject::node(&node.name);
             found.push(Finding::new(Reason::DuplicateNodeName, subject, message));
         }
+        found.extend(of_displaced_boots(ledger, node));
         let problems = backend.sessions.network_problems(ledger, node.id);
         found.extend(
             problems
@@ -83,6 +89,34 @@ fn of_difference(node: &NodeName, difference: &Difference) -> Finding {
         row.pod.namespace, row.pod.name, row.key.container
     );
     Finding::new(reason, Subject::holder(row), message).with_detail(interface)
+}
+
+/// Reports the addresses that are kept for each boot that a boot at another IP address has
+/// displaced.
+fn of_displaced_boots(ledger: &Ledger, node: &Node) -> Vec<Finding> {
+    let mut kept = BTreeMap::<&BootId, Vec<IpAddr>>::new();
+    for row in ledger.displaced_allocations(node.id) {
+        kept.entry(&row.boot).or_default().extend(&row.addresses);
+    }
+    let finding = |(boot, mut addresses): (&BootId, Vec<IpAddr>)| {
+        addresses.sort();
+        let named = addresses.iter().take(ADDRESSES_NAMED_MAX);
+        let mut named = Vec::from_iter(named.map(IpAddr::to_string)).join(", ");
+        if addresses.len() > ADDRESSES_NAMED_MAX {
+            named += &format!(" and {} more", addresses.len() - ADDRESSES_NAMED_MAX);
+        }
+        let message = format!(
+            "Berth keeps {named}, because {}",
+            node.describe_displaced(boot)
+        );
+        Finding::new(
+            Reason::OldBootKeepsAddresses,
+            Subject::node(&node.name),
+            message,
+        )
+        .with_detail(boot)
+    };
+    kept.into_iter().map(finding).collect()
 }
 
 fn of_rival(node: &NodeName, boot: &BootId, rival: &Rival) -> Finding {

@@ -245,7 +245,7 @@ impl AdmissionGate {
             Command::RegisterMember(_) | Command::RemoveMember(_) => Effort::Release,
             // Admit new agent sessions even when the disk is full. A node without a session may
             // have to stop using its static addresses.
-            Command::OpenSession(_) => Effort::Release,
+            Command::OpenSession(_) | Command::NoteBoot(_) => Effort::Release,
             // Admit these commands even when the disk is full. They concern addresses lent to
             // agents, which assign them to pods on their own. The ledger must be able to record
             // those pods, and to take back the unused addresses.

@@ -2,6 +2,7 @@
 //! that use the same node name are refused.
 
 mod agentless;
+mod boots;
 mod certificates;
 mod joined;
 mod joining;
@@ -10,6 +11,7 @@ mod moving;
 mod pooled;
 mod reimaged;
 
+pub use boots::{BootCall, BootNote};
 pub use certificates::CertificateNote;
 pub(crate) use joined::Joined;
 pub(crate) use reimaged::uid_change;

@@ -427,12 +427,20 @@ fn open_reply(
         node: Arc::clone(registered),
         epoch,
         has_long_lease: open.is_some_and(|row| row.long_lease.is_some()),
-        allocations: ledger.node_allocations(node).filter_map(row).collect(),
+        allocations: agents_allocations(ledger, node).filter_map(row).collect(),
         strays: ledger.node_strays(node).cloned().collect(),
         block: block_orders(ledger, node),
         revision: ledger.revision(),
         lent: Lent::of(ledger, node, reserved),
     })
+}
+
+/// Returns the node's allocations, except those of a machine that had the node's name before. The
+/// agent cannot find those sandboxes, and must not report them as gone.
+fn agents_allocations(ledger: &Ledger, node: NodeId) -> impl Iterator<Item = &Arc<Allocation>> {
+    let is_shared = ledger.displaced_allocations(node).next().is_some();
+    let all = ledger.node_allocations(node);
+    all.filter(move |row| !(is_shared && ledger.is_displaced(row)))
 }
 
 /// What a renewal reads from the ledger:
@@ -469,7 +477,8 @@ fn renewal_reply(
             .find(|row| *row.key == *key)
             .map(|row| Arc::new(row.allocation()));
         let row = stray.or_else(|| ledger.allocation(key).cloned())?;
-        (row.generation == *generation && row.node == node).then_some(row)
+        (row.generation == *generation && row.node == node && !ledger.is_displaced(&row))
+            .then_some(row)
     });
     let stored = ledger.node(node).map(|row| &row.fences.tunnelled);
     let mut changes = Vec::new();
@@ -482,7 +491,7 @@ fn renewal_reply(
         revision: ledger.revision(),
         open_again: ledger.has_outdated_fences(session),
         lent: Lent::of(ledger, node, reserved),
-        allocations_to_check: ledger.node_allocations(node).cloned().collect(),
+        allocations_to_check: agents_allocations(ledger, node).cloned().collect(),
         warnings: Vec::new(),
         eni_macs: eni_macs(ledger, node),
         expected_outside: crate::outside::expected(ledger, node),

@@ -80,11 +80,13 @@ async fn serve_connection(connection: Connection, entry: Arc<Entry>, limits: Lim
     let socket = connection.socket;
     let certificate = credential.as_ref().map(|own| Arc::clone(&own.certificate));
     let (move_to, moved) = oneshot::channel();
+    let caller = match &certificate {
+        Some(peer) => Caller::from_peer(peer).map_err(|error| error.to_string()),
+        None => Ok(entry.without_certificate.clone()),
+    };
+    let address = Some(connection.remote.ip());
     let server = Server {
-        caller: match &certificate {
-            Some(peer) => Caller::from_peer(peer).map_err(|error| error.to_string()),
-            None => Ok(entry.without_certificate.clone()),
-        },
+        caller: caller.map(|caller| Caller { address, ..caller }),
         certificate,
         entry,
         limits,

@@ -77,6 +77,13 @@ pub const STATEMENTS: &[Draw] = &[
         }))
     },
     |rows| {
+        Some(Command::NoteBoot(NoteBoot {
+            node: rows.node()?.id,
+            boot: text(&rows.word(), BootId::new),
+            address: [192, 0, 2, u8::from(rows.flag())].into(),
+        }))
+    },
+    |rows| {
         Some(Command::RefuseBoot(RefuseBoot {
             node: rows.node()?.id,
             boot: text(&rows.word(), BootId::new),

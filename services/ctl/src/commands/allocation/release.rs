@@ -17,18 +17,33 @@ const EXAMPLES: &str = "\
 Examples:
   berthctl allocation release shop/db-0 --reason 'the DEL was lost'
   berthctl allocation release 10.0.3.7 --reason 'worker-3 was unplugged'
+  berthctl allocation release --node worker-3 --boot-id 5f0e4c1a-8d2b-4f6e-9a37-0c1d2e3f4a5b
 
 Use this for an address that stays allocated although its pod is gone. Normally Berth frees it as soon as the node, a reboot or
 Kubernetes proves that the pod is gone. The command is refused while the node's agent still sees the pod, or Kubernetes still has it.
-A static address stays with its claim; to free it, use `berthctl claim delete`.";
+A static address stays with its claim; to free it, use `berthctl claim delete`.
+
+If a node boots at another IP address, it may be a clone, so Berth keeps the addresses of the old boot. `berthctl check` shows that
+boot's ID. Release them with --node and --boot-id once you know that the old machine is off.";
 
 /// Release the addresses of a pod that is gone; they become free after the cooling period
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Release {
     /// The pod, as [NAMESPACE/]NAME, or one of its addresses
-    #[arg(value_name = "POD|ADDRESS")]
-    who: ReleaseTarget,
+    #[arg(value_name = "POD|ADDRESS", required_unless_present = "node", conflicts_with_all = ["node", "boot_id"])]
+    who: Option<ReleaseTarget>,
+    /// Release all addresses that this node got in the boot --boot-id
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "boot_id",
+        conflicts_with = "cluster"
+    )]
+    node: Option<String>,
+    /// The ID of a boot of --node that no longer runs
+    #[arg(long, value_name = "ID", requires = "node")]
+    boot_id: Option<String>,
     /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -63,17 +78,20 @@ impl Release {
             change: Some(self.change.to_wire()),
             cluster: self.cluster.unwrap_or_default(),
             force: self.force,
+            node: self.node.unwrap_or_default(),
+            boot_id: self.boot_id.unwrap_or_default(),
             ..Default::default()
         };
         match self.who.clone() {
-            ReleaseTarget::Address(address) => request.address = address.to_string(),
-            ReleaseTarget::Pod { namespace, name } => {
+            Some(ReleaseTarget::Address(address)) => request.address = address.to_string(),
+            Some(ReleaseTarget::Pod { namespace, name }) => {
                 (request.namespace, request.pod) = (namespace, name)
             }
+            None => {}
         }
         let response = match session.client().release_allocations(request).await {
             Err(error) if error.code() == v1::RefusalCode::NotFound => {
-                return Err(self.who.not_found());
+                return Err(self.who.map_or_else(boot_not_found, |who| who.not_found()));
             }
             response => response?,
         };
@@ -81,6 +99,13 @@ impl Release {
         released.extend(response.allocations, response.revision);
         Ok(Box::new(released))
     }
+}
+
+fn boot_not_found() -> Error {
+    Error::with_remedy(
+        "the node has no address from that boot, so there is nothing to release",
+        "`berthctl check` shows the boots whose addresses Berth keeps",
+    )
 }
 
 // === impl Who ===

@@ -280,7 +280,7 @@ fn wrong_claim_error(name: &ClaimName, own: &ClaimName) -> Refusal {
 /// proof:
 /// - The previous pod's DEL has arrived, and the waiting period after it has passed.
 /// - This ADD is for a newer sandbox of the same pod on the same node.
-/// - This ADD comes from the previous pod's node, after a reboot.
+/// - This ADD comes from the previous pod's node, after a reboot at the same IP address.
 /// - The session of that node has expired, so the node has blocked the address.
 ///
 /// If the previous allocation still exists, it is added to `ended`.
@@ -320,7 +320,10 @@ fn check_previous_holder_gone(
     };
     match context.ledger.allocation(key) {
         Some(holder)
-            if holder.node == command.node && holder.boot != command.boot && has_boot(holder) =>
+            if holder.node == command.node
+                && holder.boot != command.boot
+                && has_boot(holder)
+                && !session::may_run_beside(context, holder, &command.boot) =>
         {
             ended.push(holder.clone());
             Ok(())

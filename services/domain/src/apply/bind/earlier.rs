@@ -2,7 +2,7 @@
 //! overtook the ADD, and older sandboxes of the same pod.
 
 use super::Lending;
-use crate::apply::Context;
+use crate::apply::{Context, session};
 use crate::command::Bind;
 use crate::id::AttachmentKey;
 use crate::outcome::Refusal;
@@ -42,6 +42,14 @@ pub(super) fn check_same_interface(
     let Some(bound) = attachment.allocation() else {
         return Ok(Earlier::None);
     };
+    if bound.node == command.node && session::may_run_beside(context, bound, &command.boot) {
+        let node = &context.node(bound.node)?.row;
+        return Err(Refusal::InUse {
+            what: "container ID",
+            name: key.container.to_string(),
+            by: node.describe_displaced(&bound.boot),
+        });
+    }
     let same_boot = bound.boot == command.boot;
     if matches!(lending, Lending::Given { .. }) && bound.node == command.node {
         // The agent has already given lent addresses to the sandbox. The ledger may have another
@@ -73,8 +81,8 @@ fn is_same_request(bound: &Allocation, command: &Bind) -> bool {
 }
 
 /// Adds the pod's older sandboxes to `ended`, because only a pod's newest sandbox can be running.
-/// This covers only allocations with the same node, network and interface name. Returns an error if
-/// a newer sandbox already has an allocation.
+/// This covers only allocations with the same node, network and interface name, and none that may
+/// be on another machine. Returns an error if a newer sandbox already has an allocation.
 pub(super) fn end_older_sandboxes(
     context: &Context,
     command: &Bind,
@@ -94,7 +102,10 @@ pub(super) fn end_older_sandboxes(
         let same_place = other.node == command.node
             && other.key.network == *network
             && other.key.interface == *interface;
-        if !same_place || other.key == command.key {
+        if !same_place
+            || other.key == command.key
+            || session::may_run_beside(context, other, &command.boot)
+        {
             continue;
         }
         if other.boot == command.boot && other.invoked_at_ms > command.invoked_at_ms {

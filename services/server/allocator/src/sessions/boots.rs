@@ -140,11 +140,19 @@ impl Boots {
     }
 
     /// Returns how long ago a later boot than `id` made its first call. Returns `None` if `id` may
-    /// still be the node's current boot.
-    pub(crate) fn rebooted_ms_ago(&self, node: NodeId, id: &BootId, now_ms: u64) -> Option<u64> {
+    /// still be the node's current boot. Only boots for which `is_same_machine` is true count.
+    pub(crate) fn rebooted_ms_ago(
+        &self,
+        node: NodeId,
+        id: &BootId,
+        now_ms: u64,
+        is_same_machine: impl Fn(&BootId) -> bool,
+    ) -> Option<u64> {
         let boots = self.nodes.get(&node)?;
         let own = boots.iter().find(|boot| boot.id == *id);
-        let others = boots.iter().filter(|other| other.id != *id);
+        let others = boots
+            .iter()
+            .filter(|other| other.id != *id && is_same_machine(&other.id));
         let since_ms = others
             .filter_map(|other| other.follows_since_ms(own))
             .min()?;
@@ -223,20 +231,26 @@ mod tests {
     fn the_next_boot_ends_one() {
         let first = ("a", 900_000, 10_000);
         assert_eq!(
-            heard(&[first]).rebooted_ms_ago(NODE, &boot("a"), 99_000),
+            heard(&[first]).rebooted_ms_ago(NODE, &boot("a"), 99_000, |_| true),
             None
         );
         let boots = heard(&[first, ("b", 5_000, 60_000), ("b", 35_000, 90_000)]);
         assert_eq!(
-            boots.rebooted_ms_ago(NODE, &boot("a"), 99_000),
+            boots.rebooted_ms_ago(NODE, &boot("a"), 99_000, |_| true),
             Some(39_000)
         );
-        assert_eq!(boots.rebooted_ms_ago(NODE, &boot("b"), 99_000), None);
-        assert_eq!(boots.rebooted_ms_ago(NodeId(2), &boot("a"), 99_000), None);
+        assert_eq!(
+            boots.rebooted_ms_ago(NODE, &boot("b"), 99_000, |_| true),
+            None
+        );
+        assert_eq!(
+            boots.rebooted_ms_ago(NodeId(2), &boot("a"), 99_000, |_| true),
+            None
+        );
         // The same kernel under another boot id, as a test has it.
         let renamed = heard(&[first, ("b", 901_000, 11_000)]);
         assert_eq!(
-            renamed.rebooted_ms_ago(NODE, &boot("a"), 21_000),
+            renamed.rebooted_ms_ago(NODE, &boot("a"), 21_000, |_| true),
             Some(10_000)
         );
     }
@@ -248,12 +262,12 @@ mod tests {
         let turns = heard(&[("a", 9, 10), ("b", 19, 20), ("a", 29, 30), ("b", 39, 40)]);
         for name in ["a", "b"] {
             assert_eq!(
-                boots.rebooted_ms_ago(NODE, &boot(name), 99_000),
+                boots.rebooted_ms_ago(NODE, &boot(name), 99_000, |_| true),
                 None,
                 "{name}"
             );
             assert_eq!(
-                turns.rebooted_ms_ago(NODE, &boot(name), 99_000),
+                turns.rebooted_ms_ago(NODE, &boot(name), 99_000, |_| true),
                 None,
                 "{name}"
             );
@@ -265,14 +279,17 @@ mod tests {
     fn a_late_word_ends_nothing() {
         let late = ("a", 900_000, 61_000);
         let boots = heard(&[("b", 5_000, 60_000), late]);
-        assert_eq!(boots.rebooted_ms_ago(NODE, &boot("b"), 99_000), None);
         assert_eq!(
-            heard(&[late]).rebooted_ms_ago(NODE, &boot("b"), 99_000),
+            boots.rebooted_ms_ago(NODE, &boot("b"), 99_000, |_| true),
+            None
+        );
+        assert_eq!(
+            heard(&[late]).rebooted_ms_ago(NODE, &boot("b"), 99_000, |_| true),
             None
         );
         let speaks = heard(&[("b", 5_000, 60_000), ("b", 10_000, 65_000)]);
         assert_eq!(
-            speaks.rebooted_ms_ago(NODE, &boot("a"), 99_000),
+            speaks.rebooted_ms_ago(NODE, &boot("a"), 99_000, |_| true),
             Some(39_000)
         );
     }

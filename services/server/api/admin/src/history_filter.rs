@@ -18,12 +18,13 @@ const TEXT_BYTES_MAX: usize = 512;
 
 /// The commands that servers and agents constantly issue on their own. Their events count as
 /// bookkeeping, which a query can hide.
-const ROUTINE: [&str; 12] = [
+const ROUTINE: [&str; 13] = [
     "advance-job",
     "begin-job",
     "expire",
     "forget",
     "lend",
+    "note-boot",
     "open-session",
     "reclaim",
     "rehearse",

@@ -13,6 +13,7 @@ use berth_proto::v1::*;
 use berth_telemetry::attributes;
 use berthd_facts::{Facts, Lookup};
 use berthd_leader::guard::LedgerGuard;
+use berthd_leader::registration::{BootCall, BootNote};
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_leader::{Backend, in_use, return_command};
 use berthd_replica::failure::Failure;
@@ -90,8 +91,17 @@ impl AllocatorService {
             .certificate
             .clone()
             .filter(|_| caller.role == Role::Node);
+        let note = request.as_ref().ok().and_then(|add| boot_note(caller, add));
         async move {
             let mut request = request?;
+            if note.is_some() {
+                Box::pin(
+                    self.backend
+                        .registration
+                        .record_boot(note.as_deref().cloned()),
+                )
+                .await?;
+            }
             let egress_deadline = self.egress_deadline(&request).await?;
             if egress_deadline.is_some() {
                 // Don't use the addresses that the agent offers for this pod. The ADD can still
@@ -109,7 +119,13 @@ impl AllocatorService {
             };
             let allocated = match self.backend.admission.allocate(Arc::clone(&request)).await {
                 Err(failure) if self.backend.registration.is_first_add(&request, &failure) => {
-                    Box::pin(first_add::allocate(&self.backend, &request, certificate)).await
+                    Box::pin(first_add::allocate(
+                        &self.backend,
+                        &request,
+                        certificate,
+                        note,
+                    ))
+                    .await
                 }
                 allocated => allocated,
             };
@@ -180,8 +196,18 @@ impl AllocatorService {
         caller: &Caller,
         request: ReleaseRequest,
     ) -> Result<ReleaseResponse, Status> {
+        let has_session = request.session_epoch != 0;
         let mut request = release(caller, request).map_err(Failure::from)?;
         check::require_own_attachment(&self.backend, caller, &request).await?;
+        if let Some(node) = &request.node
+            && caller.address.is_some()
+            && !has_session
+            && caller.may_act_for(node.as_str())
+        {
+            let call = BootCall::Del(request.machine.clone());
+            let note = caller.boot_note(node, &request.boot, call);
+            Box::pin(self.backend.registration.record_boot(note)).await?;
+        }
         if request.node.is_none()
             || request.named.cluster.is_none()
             || !omitted::is_ordered(&request.boot, request.invoked_at_ms)
@@ -267,6 +293,11 @@ impl Allocator for AllocatorService {
             omitted::check_add(&self.backend, request).await?;
         }
         let first = requests.first();
+        let note = first.and_then(|first| boot_note(&caller, first));
+        self.backend
+            .registration
+            .record_boot(note.as_deref().cloned())
+            .await?;
         let egress_deadline = match first {
             Some(first) => self.egress_deadline(first).await?,
             None => None,
@@ -275,7 +306,8 @@ impl Allocator for AllocatorService {
         if let (Err(failure), Some(first)) = (&allocated, first)
             && self.backend.registration.is_first_add(first, failure)
         {
-            allocated = first_add::allocate_all(&self.backend, &requests, caller.certificate).await;
+            allocated =
+                first_add::allocate_all(&self.backend, &requests, caller.certificate, note).await;
         }
         if let (Err(failure), Some(first)) = (&mut allocated, first) {
             *failure = omitted::explain_add(failure.clone(), first);
@@ -322,6 +354,9 @@ impl Allocator for AllocatorService {
             omitted::check_gc_cluster(&self.backend, &request).await?;
         }
         omitted::check_gc(&self.backend, &request).await?;
+        let call = BootCall::AddOrGc(request.machine.clone());
+        let note = caller.boot_note(&request.node, &request.boot, call);
+        self.backend.registration.record_boot(note).await?;
         let collected = first_add::collect(&self.backend, request).await?;
         Ok(Response::new(CollectResponse {
             revision: collected.revision.0,
@@ -337,6 +372,16 @@ impl Allocator for AllocatorService {
         let status = check::status(&self.backend, &caller, request).await?;
         Ok(Response::new(status))
     }
+}
+
+/// Returns the details needed to record the IP address from which an ADD comes. Returns `None` for
+/// an agent's ADD, because the agent's address is recorded with its session.
+fn boot_note(caller: &Caller, add: &request::Allocate) -> Option<Box<BootNote>> {
+    if add.session.is_some() {
+        return None;
+    }
+    let call = BootCall::AddOrGc(add.machine.clone());
+    caller.boot_note(&add.node, &add.boot, call).map(Box::new)
 }
 
 /// Returns an error if the caller is a node and tries to act for a different node.

@@ -102,6 +102,7 @@ impl Entry {
                 return protocol.refuse(&mut respond, refused);
             }
         };
+        caller.locate(request.headers());
         let parent = trace::parent(request.headers());
         caller.trace_id = parent.as_ref().map(|parent| parent.trace_id);
         let call = Call {

@@ -2,10 +2,11 @@
 //! normally on the loopback address, every client is accepted.
 
 use super::authorisation::Role;
-use berth_client::PeerCertificate;
-use berth_domain::id::{AuthorityKeyId, NodeName, Principal, SerialNumber};
+use berth_client::{LOCAL_ADDRESS_HEADER, PeerCertificate};
+use berth_domain::id::{AuthorityKeyId, BootId, NodeName, Principal, SerialNumber};
 use berth_domain::row::{Certificate, Identity};
-use berthd_leader::registration::CertificateNote;
+use berthd_leader::registration::{BootCall, BootNote, CertificateNote};
+use std::net::IpAddr;
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -25,6 +26,9 @@ pub struct Caller {
     pub certificate: Option<Arc<Certificate>>,
     /// True if the caller is an agent that has seen changes which the ledger lacks.
     pub is_ahead: bool,
+    /// The IP address of the calling machine. `None` if it is unknown or a loopback address, which
+    /// every machine has.
+    pub address: Option<IpAddr>,
 }
 
 /// The reason why a client certificate does not identify a caller with a Berth role.
@@ -100,6 +104,35 @@ impl Caller {
         })
     }
 
+    /// Sets [`Self::address`] for one call. The address in the call's headers is preferred to the
+    /// connection's, because behind a proxy or NAT the connection does not show the machine.
+    pub(crate) fn locate(&mut self, headers: &http::HeaderMap) {
+        let header = headers.get(LOCAL_ADDRESS_HEADER);
+        let reported = header.and_then(|value| value.to_str().ok()?.parse::<IpAddr>().ok());
+        let known = reported.into_iter().chain(self.address);
+        self.address = known
+            .map(|address| address.to_canonical())
+            .find(|address| !address.is_loopback());
+    }
+
+    /// Returns the details needed to record from which IP address a node's boot calls. Returns
+    /// `None` if the address or the boot ID is unknown.
+    pub(crate) fn boot_note(
+        &self,
+        node: &NodeName,
+        boot: &BootId,
+        call: BootCall,
+    ) -> Option<BootNote> {
+        let address = self.address.filter(|_| !boot.as_str().is_empty())?;
+        Some(BootNote {
+            principal: self.principal.clone(),
+            node: node.clone(),
+            boot: boot.clone(),
+            address,
+            call,
+        })
+    }
+
     /// Returns the caller's node name, or `None` if the caller is not a node.
     fn node(&self) -> Option<NodeName> {
         NodeName::parse_lenient(&self.name)
@@ -162,6 +195,7 @@ impl Caller {
             trace_id: None,
             certificate: None,
             is_ahead: false,
+            address: None,
         }
     }
 }

@@ -21,6 +21,7 @@ use berth_proto::v1::*;
 use berthd_allocator::sessions::{Former, MissingEnis, Unshaped};
 use berthd_leader::Backend;
 use berthd_leader::caller_version::is_upgraded;
+use berthd_leader::registration::BootCall;
 use berthd_leader::registration::Opening;
 use berthd_leader::sessions::{GivenBind, Lent, Opened, Renewal, ReportedDifference};
 use berthd_leader::wall_clock::now_wall_ms;
@@ -70,7 +71,14 @@ impl Sessions for SessionsService {
         require_own_node(&caller, &opening.node)?;
         let versions = self.backend.reads.versions();
         versions.record_agent(&opening.node, is_upgraded(&user_agent));
+        // Record the boot's IP address first, because it decides whether the session releases the
+        // addresses of earlier boots. Try again afterwards, because opening may register the node.
+        let boot = caller.boot_note(&opening.node, &opening.boot, BootCall::Session);
+        if !caller.is_ahead {
+            self.backend.registration.record_boot(boot.clone()).await?;
+        }
         let opened = self.backend.sessions.open(opening).await?;
+        self.backend.registration.record_boot(boot).await?;
         let sessions = &self.backend.sessions.sessions;
         sessions.report_user_agent(opened.epoch, &user_agent);
         if let Some(note) = caller.certificate_note(true) {
@@ -118,7 +126,13 @@ impl Sessions for SessionsService {
         versions.record_agent(&renewal.node, is_upgraded(&user_agent));
         let node = renewal.node.clone();
         let epoch = renewal.epoch;
+        let boot = caller.boot_note(&node, &renewal.boot, BootCall::Session);
         let mut renewed = self.backend.sessions.renew(renewal).await?;
+        if boot.is_some() {
+            // The machine's IP address may have changed. If this fails, the next renewal tries again.
+            let registration = self.backend.registration.clone();
+            tokio::spawn(async move { registration.record_boot(boot).await });
+        }
         if let Some(note) = caller.certificate_note(true) {
             // Record the certificate in a background task, because a renewal must not wait for the
             // raft log.

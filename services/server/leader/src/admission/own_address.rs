@@ -343,7 +343,9 @@ fn superseded_allocation(
     let holder = ledger.holder(address).filter(|_| ledger.version() >= V6)?;
     let request_key = &request.key;
     let holder_key = &*holder.key;
-    let is_same_place = ledger.node_named(&request.node)?.id == holder.node
+    let node = ledger.node_named(&request.node)?;
+    let is_same_place = node.id == holder.node
+        && !node.may_run_side_by_side(&holder.boot, &request.boot)
         && (
             &request_key.cluster,
             &request_key.network,

@@ -246,6 +246,16 @@ impl Registration {
         {
             return Ok(None);
         }
+        // Removing the node would free the addresses of a machine that may still run.
+        let node = Arc::clone(&known.node);
+        let boot = opening.boot.clone();
+        let has_other_machine = self.reads.read(move |ledger| {
+            let mut rows = ledger.node_allocations(node.id);
+            rows.any(|row| node.may_run_side_by_side(&row.boot, &boot))
+        });
+        if has_other_machine.await? {
+            return Ok(None);
+        }
         // If the node cannot be registered with its new labels, leave it as it is. Its warning
         // already explains the reason.
         let Ok(register) = self

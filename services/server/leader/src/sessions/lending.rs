@@ -79,6 +79,11 @@ impl Lent {
     /// Reads from the ledger which addresses are lent to the node. The caller must fill in
     /// `annotated`, which comes from the operator's reports rather than the ledger.
     pub(super) fn of(ledger: &Ledger, node: NodeId, cache: &ReservedCache) -> Self {
+        // A machine that had the node's name before may still run, and its agent may have given
+        // the lent addresses to pods. So no other machine may use or return them.
+        if ledger.displaced_allocations(node).next().is_some() {
+            return Self::default();
+        }
         let sets = lending::lent_sets_of_node(ledger, node);
         let vswitches = sets.iter().map(|set| set.vswitch.id).collect();
         // If no addresses are lent, the agent does not need the list of pods that must not get one.

@@ -74,6 +74,8 @@ fn try_decide(
         return Ok(decision);
     }
     check_request_matches_claim(add, claim, world).map_err(refuse)?;
+    super::definition::check_claim(add, claim, world)
+        .map_err(|failure| Box::new(Decision::Refuse(failure)))?;
     let (need, elsewhere) = match other_zone::check_zone(&claim.name, claim.vswitch, node, world) {
         Ok(()) if is_restart(add, claim, allocations) => (None, None),
         Ok(()) => (need(add, node, claim, world)?, None),
@@ -376,6 +378,25 @@ fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<
         .node_by_id(node)
         .map(|row| row.name.to_string())
         .unwrap_or_default();
+    if let Some((row, old)) = world
+        .view
+        .node_by_id(node)
+        .zip(world.view.static_sandbox(key))
+        && row.is_displaced(&old.boot, session.map(|session| &**session))
+    {
+        return Decision::Park {
+            until_ms: None,
+            claim: Some(claim.name.clone()),
+            failure: Failure::HandOverAwaited {
+                holder: holder(key, node, world),
+                awaited: format!(
+                    "proof that it is gone: {}",
+                    row.describe_displaced(&old.boot)
+                ),
+                retry_after_ms: None,
+            },
+        };
+    }
     let vswitch = world.view.vswitch_by_id(claim.vswitch);
     let holder_of = hand_over::Holder {
         node: &name,
@@ -413,7 +434,7 @@ fn existing_claim(claim: &Claim, eni: Option<EniId>) -> Choice {
 
 /// Returns true if another sandbox on this node holds the claim, but the ADD itself proves that
 /// this sandbox is gone. That is the case if the ADD is for a newer sandbox of the same pod, or if
-/// the node has rebooted in the meantime.
+/// the node has rebooted in the meantime. An ADD from a boot at another IP address proves nothing.
 pub(super) fn supersedes(add: &Add, node: &Node, claim: &Claim, allocations: &Allocations) -> bool {
     let ClaimState::Bound { key, node: at, .. } = &claim.state else {
         return false;
@@ -426,7 +447,8 @@ pub(super) fn supersedes(add: &Add, node: &Node, claim: &Claim, allocations: &Al
         let boots = [&held.boot, &add.request.boot];
         let has_rebooted =
             boots.iter().all(|boot| !boot.as_str().is_empty()) && held.boot != add.request.boot;
-        same_interface && same_pod || has_rebooted
+        (same_interface && same_pod || has_rebooted)
+            && !node.may_run_side_by_side(&held.boot, &add.request.boot)
     })
 }
 

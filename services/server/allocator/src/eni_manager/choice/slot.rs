@@ -293,7 +293,9 @@ impl SlotChooser<'_> {
     /// The pod then keeps that address.
     fn is_own(&self, key: &berth_domain::id::AttachmentKey) -> bool {
         let uid = &self.add.request.pod.uid;
+        let boot = &self.add.request.boot;
         let held = self.allocations.get(key);
+        let held = held.filter(|held| !self.node.may_run_side_by_side(&held.boot, boot));
         let is_alike =
             key.network == self.add.key.network && key.interface == self.add.key.interface;
         is_alike && held.is_some_and(|held| !uid.as_str().is_empty() && held.pod.uid == *uid)

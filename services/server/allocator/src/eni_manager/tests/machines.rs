@@ -41,6 +41,11 @@ fn running(has_new_leader: bool) -> (Play, NodeId) {
     (play, node.expect("bound"))
 }
 
+fn has_rebooted(play: &Play, node: NodeId) -> bool {
+    let node = play.ledger.node(node).expect("registered");
+    play.sessions.rebooted_ms_ago(node, &boot()).is_some()
+}
+
 /// Promise: another machine that has just booted is refused and reported, and passes for no reboot, also under a new leader.
 /// Negative control: the node's own machine id, or none, is a reboot.
 #[test]
@@ -53,10 +58,7 @@ fn a_namesake_is_no_reboot() {
                 assert_eq!(bind(&mut play, request, "10.0.0.2").is_ok(), is_reboot);
                 play.clock.advance(10_000);
             }
-            assert_eq!(
-                play.sessions.rebooted_ms_ago(node, &boot()).is_some(),
-                is_reboot
-            );
+            assert_eq!(has_rebooted(&play, node), is_reboot);
             assert_eq!(play.sessions.namesake(node).is_none(), is_reboot);
         }
     }
@@ -90,7 +92,7 @@ fn a_boot_that_speaks_again_is_heard() {
         let new = call("c4", "m1", "boot-1", HOUR_MS + 61_000);
         bind(&mut play, new, "10.0.0.3").expect("it is heard");
         assert!(play.sessions.namesake(node).is_some());
-        assert_eq!(play.sessions.rebooted_ms_ago(node, &boot()), None);
+        assert!(!has_rebooted(&play, node));
         play.clock.advance(HOUR_MS);
         assert_eq!(play.sessions.namesake(node), None);
     }

@@ -278,6 +278,45 @@ fn a_namesake_needs_the_old_address_or_a_new_node() {
     }
 }
 
+/// Promise: neither the calls nor the kubelet of a boot at another IP address free the old boot's
+/// addresses, even under a leader that never saw the old boot. At the old address, each does.
+#[test]
+fn a_clone_ends_nothing() {
+    for (address, is_reboot) in [("192.0.2.2", false), ("192.0.2.1", true)] {
+        for is_kubelet in [false, true] {
+            let mut world = World::new();
+            let to = berth_domain::version::V13;
+            world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
+            let calls = [("boot-1", "192.0.2.1"), ("boot-2", address)];
+            for (boot_id, address) in &calls[..if is_kubelet { 1 } else { 2 }] {
+                world.apply(Command::NoteBoot(command::NoteBoot {
+                    node: world.node(),
+                    boot: boot(boot_id),
+                    address: ip(address),
+                }));
+            }
+            if is_kubelet {
+                world.say(Report::Node(v1::NodeFact {
+                    name: "n1".into(),
+                    ready: true,
+                    boot_id: "boot-2".into(),
+                    addresses: vec![address.into()],
+                    ..v1::NodeFact::default()
+                }));
+            } else {
+                world.hears("boot-2");
+                world.clock.advance(6_000);
+                world.hears("boot-2");
+            }
+            assert_eq!(
+                world.free_after_s().is_some(),
+                is_reboot,
+                "{address} {is_kubelet}"
+            );
+        }
+    }
+}
+
 /// Promise: a deleted node's addresses are free soon after its pods are gone too; while its agent is heard of they are not, because the machine
 /// lives.
 #[test]

@@ -14,7 +14,7 @@ use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Selects the allocations to release, either by address or by pod.
+/// Selects the allocations to release, by address, by pod, or by the boot that got them.
 enum Target {
     Address(IpAddr),
     Pod {
@@ -22,6 +22,10 @@ enum Target {
         /// The pod's namespace. `None` matches any namespace.
         namespace: Option<Namespace>,
         name: PodName,
+    },
+    Boot {
+        node: NodeName,
+        boot: BootId,
     },
 }
 
@@ -31,6 +35,10 @@ struct Found {
     shown: v1::Allocation,
     node: NodeName,
     session: Option<SessionEpoch>,
+    /// True if the request names the allocation's boot, and a boot at another IP address has
+    /// displaced that boot. The node's agent and Kubernetes then report on the new boot, so they
+    /// cannot contradict the request.
+    is_confirmed_gone: bool,
 }
 
 pub(crate) async fn release(
@@ -96,6 +104,17 @@ fn numbered_request_id(id: &RequestId, number: usize) -> RequestId {
 
 impl Target {
     fn read(request: &v1::ReleaseAllocationsRequest) -> Decoded<Self> {
+        if !request.node.is_empty() || !request.boot_id.is_empty() {
+            if request.boot_id.is_empty() || !request.address.is_empty() || !request.pod.is_empty()
+            {
+                let reason = "must be given together with a node, and without a pod or an address";
+                return Err(decode::invalid("boot_id", reason));
+            }
+            return Ok(Self::Boot {
+                node: decode::name("node", &request.node, NodeName::parse_lenient)?,
+                boot: decode::name("boot_id", &request.boot_id, BootId::new)?,
+            });
+        }
         match (request.address.as_str(), request.pod.as_str()) {
             ("", "") => Err(decode::invalid(
                 "pod",
@@ -114,8 +133,8 @@ impl Target {
         }
     }
 
-    /// Returns the matching allocations. Fails if there are none, or if they belong to several
-    /// different pods.
+    /// Returns the matching allocations. Fails if there are none, or if a pod's name matches
+    /// several different pods.
     fn find(&self, ledger: &Ledger) -> Result<Vec<Found>, Refusal> {
         let rows: Vec<&Arc<Allocation>> = match self {
             Self::Address(address) => ledger.holder(*address).into_iter().collect(),
@@ -124,18 +143,25 @@ impl Target {
                 let rows = nodes.flat_map(|node| ledger.node_allocations(node.id));
                 rows.filter(|row| self.is_of(row)).collect()
             }
+            Self::Boot { node, boot } => {
+                let nodes = ledger.node_named(node).into_iter();
+                let rows = nodes.flat_map(|node| ledger.node_allocations(node.id));
+                rows.filter(|row| row.boot == *boot).collect()
+            }
         };
         let (what, name) = match self {
             Self::Address(address) => ("sandbox with address", address.to_string()),
             Self::Pod { name, .. } => ("address of pod", name.to_string()),
+            Self::Boot { node, boot } => ("address of boot", format!("{boot} of node {node}")),
         };
+        let names_boot = matches!(self, Self::Boot { .. });
         if rows.is_empty() {
             return Err(Refusal::NotFound { what, name });
         }
         let mut owners: Vec<String> = rows.iter().map(|row| owner(row)).collect();
         owners.sort();
         owners.dedup();
-        if owners.len() > 1 {
+        if owners.len() > 1 && !names_boot {
             let reason = format!(
                 "matches several pods; specify one of {}",
                 owners.join(" or ")
@@ -144,7 +170,7 @@ impl Target {
         }
         Ok(rows
             .into_iter()
-            .filter_map(|row| Found::of(ledger, row))
+            .filter_map(|row| Found::of(ledger, row, names_boot && ledger.is_displaced(row)))
             .collect())
     }
 
@@ -178,12 +204,13 @@ fn owner(row: &Allocation) -> String {
 // === impl Found ===
 
 impl Found {
-    fn of(ledger: &Ledger, row: &Arc<Allocation>) -> Option<Self> {
+    fn of(ledger: &Ledger, row: &Arc<Allocation>, is_confirmed_gone: bool) -> Option<Self> {
         Some(Self {
             shown: view::allocation(ledger, row),
             node: ledger.node(row.node)?.name.clone(),
             session: ledger.open_session(row.node).map(|session| session.epoch),
             row: Arc::clone(row),
+            is_confirmed_gone,
         })
     }
 
@@ -194,7 +221,7 @@ impl Found {
             .backend
             .sessions
             .sign_of_life(&self.row, &self.node, self.session);
-        match witness {
+        match witness.filter(|_| !self.is_confirmed_gone) {
             None => Ok(()),
             Some(witness) => Err(Failure::Refused(Refusal::InUse {
                 what: "address",

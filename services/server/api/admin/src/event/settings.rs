@@ -114,6 +114,13 @@ pub(super) fn node(row: &Node, names: &Names) -> Settings {
         fences.tunnelled.iter().map(|network| network.subnet),
     );
     settings.list("Node uid", row.uid.as_ref().map(ToString::to_string));
+    settings.list(
+        "boots",
+        row.boots.iter().flat_map(|known| {
+            let addresses = known.addresses.iter();
+            addresses.map(move |address| format!("{} at {address}", known.boot))
+        }),
+    );
     settings.number("ENI slots", row.eni_slots);
     settings.list(
         "usable pod capacity",

@@ -217,6 +217,7 @@ fn egress(ledger: &Ledger, state: &Egress) -> v1::EgressStatus {
             .map(|announcer| name(announcer.node))
             .collect(),
         is_ending: state.is_ending,
+        is_suspended: state.is_suspended,
         ..Default::default()
     }
 }
@@ -252,6 +253,11 @@ pub(super) fn describe_wait(ledger: &Ledger, row: &Claim) -> Option<String> {
     };
     let vswitch = ledger.vswitch(row.vswitch)?;
     let session = ledger.session(*node).map(|session| &**session);
+    let mut displaced = ledger.displaced_allocations(*node);
+    if let Some(old) = displaced.find(|old| old.generation == *generation) {
+        let advice = ledger.node(*node)?.describe_displaced(&old.boot);
+        return Some(format!("proof that the old pod is gone: {advice}"));
+    }
     if session.is_some_and(|session| session.proves_fenced(*generation, row.id, vswitch)) {
         return None;
     }

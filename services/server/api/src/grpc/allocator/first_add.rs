@@ -4,7 +4,7 @@
 use berth_domain::Ledger;
 use berth_domain::row::Certificate;
 use berthd_leader::Backend;
-use berthd_leader::registration::CertificateNote;
+use berthd_leader::registration::{BootNote, CertificateNote};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Allocated, Collect, Collected};
 use std::sync::Arc;
@@ -14,11 +14,16 @@ pub(super) async fn allocate(
     backend: &Backend,
     request: &Allocate,
     certificate: Option<Arc<Certificate>>,
+    boot: Option<Box<BootNote>>,
 ) -> Result<Allocated, Failure> {
     let request = Allocate {
         deadline_ms: join(backend, request, certificate).await?,
         ..request.clone()
     };
+    backend
+        .registration
+        .record_boot(boot.map(|note| *note))
+        .await?;
     backend.admission.allocate(request).await
 }
 
@@ -28,6 +33,7 @@ pub(super) async fn allocate_all(
     backend: &Backend,
     requests: &[Allocate],
     certificate: Option<Arc<Certificate>>,
+    boot: Option<Box<BootNote>>,
 ) -> Result<Vec<Allocated>, Failure> {
     let mut requests = requests.to_vec();
     if let Some(shortest) = requests
@@ -36,6 +42,10 @@ pub(super) async fn allocate_all(
     {
         shortest.deadline_ms = join(backend, shortest, certificate).await?;
     }
+    backend
+        .registration
+        .record_boot(boot.map(|note| *note))
+        .await?;
     backend.admission.allocate_all(requests).await
 }
 

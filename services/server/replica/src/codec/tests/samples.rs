@@ -345,6 +345,7 @@ fn node(id: u64) -> impl Strategy<Value = Node> {
                 pool,
                 joined,
                 fences: sessions::fences(joined),
+                boots: sessions::boots(joined),
                 reported_in: joined.then_some(Revision(7)),
                 usable: joined.then_some(berth_domain::row::Room {
                     eni_slots,

@@ -91,6 +91,14 @@ pub fn fences(is_set: bool) -> Fences {
     }
 }
 
+/// A node's boots: none, or one with two addresses.
+pub fn boots(is_set: bool) -> Vec<berth_domain::row::BootAddresses> {
+    Vec::from_iter(is_set.then(|| berth_domain::row::BootAddresses {
+        boot: berth_domain::id::BootId::new("boot-1").expect("a name"),
+        addresses: vec![[192, 0, 2, 1].into(), [7_u8; 16].into()],
+    }))
+}
+
 /// Any command of a session.
 pub fn session_command() -> impl Strategy<Value = Command> {
     let reported = (session_row(), option::of(node_endpoint()));
@@ -137,7 +145,14 @@ pub fn session_command() -> impl Strategy<Value = Command> {
             addresses: vec![octets.into()],
         })
     });
-    let of_node = prop_oneof![uid, groups, identity, fence, refusal, step, forget];
+    let call = (session_row(), any::<[u8; 4]>()).prop_map(|(row, octets)| {
+        Command::NoteBoot(berth_domain::command::NoteBoot {
+            node: row.node,
+            boot: row.boot,
+            address: octets.into(),
+        })
+    });
+    let of_node = prop_oneof![uid, groups, identity, fence, refusal, step, forget, call];
     let others = reported.prop_map(|(row, endpoint)| match (row.expired, endpoint) {
         (None, _) => Command::OpenSession(OpenSession {
             node: row.node,
