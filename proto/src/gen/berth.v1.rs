@@ -1565,6 +1565,9 @@ pub struct EgressStatus {
     /// The blocks that nodes will return when the last connection in them has ended.
     #[prost(message, repeated, tag = "8")]
     pub draining_blocks: ::prost::alloc::vec::Vec<PortBlock>,
+    /// The claim's namespace was deleted. The claim keeps its addresses, but selects no pod until SetEgressClaim declares it again.
+    #[prost(bool, tag = "9")]
+    pub is_suspended: bool,
 }
 /// A range of source ports that one node uses.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -2644,6 +2647,9 @@ pub struct NamespaceFact {
     >,
     #[prost(bool, tag = "3")]
     pub gone: bool,
+    /// Its metadata.uid, which tells it from an earlier namespace of the same name; empty = the source does not say it.
+    #[prost(string, tag = "4")]
+    pub uid: ::prost::alloc::string::String,
 }
 /// Also the objects of virtual machines: "VirtualMachine/db", "VirtualMachineInstance/db", "VirtualMachineInstanceMigration/move" and
 /// "IPAMClaim/db.blue". A fact with only such a kind as its name ("IPAMClaim/") and no namespace says that the list has all objects of that kind.
@@ -6202,6 +6208,11 @@ pub struct ReleaseAllocationsRequest {
     /// Also where its node's agent, or Kubernetes, says that it lives.
     #[prost(bool, tag = "6")]
     pub force: bool,
+    /// Instead of an address or a pod: all allocations that this node got in the boot `boot_id`. Both fields must be set.
+    #[prost(string, tag = "7")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub boot_id: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
