@@ -158,6 +158,32 @@ fn a_keys_last_pod_is_recorded() {
     });
 }
 
+/// Promise: from version 13 on, a claim records the UID of its last pod.
+#[test]
+fn the_last_pods_uid_is_recorded() {
+    changed_in(V13, [None, Some(name("uid-a", PodUid::new))], |version| {
+        let mut world = created_by_add(version, own_claim(Policy::Never));
+        world.release(world.del("a"));
+        let claim = only_claim(&world);
+        claim.life_cycle.as_ref().expect("stored").last_uid.clone()
+    });
+}
+
+/// Promise: from version 13 on, a deleted claim leaves an earmark on its address.
+#[test]
+fn a_deleted_claim_leaves_an_earmark() {
+    changed_in(V13, [false, true], |version| {
+        let mut world = World::at(version);
+        let claim = world.claim(ADDRESS, Policy::Never);
+        world.done(Command::DeleteClaim(DeleteClaim {
+            claim,
+            override_holder: false,
+            policy_fired: false,
+        }));
+        world.ledger.earmark(ip(ADDRESS)).is_some()
+    });
+}
+
 /// Promise: from version 6 on, a workload may have a claim template for each vSwitch.
 #[test]
 fn a_workload_has_a_template_for_each_vswitch() {
