@@ -122,6 +122,32 @@ fn a_late_report_is_accepted() {
     });
 }
 
+/// Promise (A8): from version 13 on, a stray does not become an allocation that its interface's
+/// tombstone contradicts. It still keeps its address.
+#[test]
+fn a_stray_is_not_adopted_against_a_tombstone() {
+    changed_in(
+        V13,
+        [(Phase::Bound, vec!["A8"]), (Phase::Quarantined, Vec::new())],
+        |version| {
+            let mut world = World::at(version);
+            world.bind(world.add("a", ADDRESS));
+            restore(&mut world);
+            for (node, address) in world.nodes.into_iter().zip([ADDRESS, "10.0.0.10"]) {
+                let namesake = running(world.add("a", address));
+                report(&mut world, node, vec![namesake]);
+            }
+            let del = world.del("a");
+            assert!(accepts(&mut world, Command::Release(del)));
+            let broken = crate::invariant::check_all(&world.ledger);
+            (
+                world.ledger.phase(ip("10.0.0.10")),
+                Vec::from_iter(broken.iter().map(|rule| rule.id)),
+            )
+        },
+    );
+}
+
 /// Promise: from version 8 on, the ledger records when its cluster was founded and restored.
 #[test]
 fn the_times_of_a_cluster_are_recorded() {

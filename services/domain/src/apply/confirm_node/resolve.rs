@@ -14,6 +14,7 @@ use crate::ledger::Ledger;
 use crate::row::{
     AddressState, Allocation, Change, Claim, ClaimState, Phase, Policy, ReportedBind, Stray,
 };
+use crate::version::V13;
 use std::sync::Arc;
 
 /// Takes one step towards resolving a stray, which is a reported sandbox that did not fit the
@@ -30,6 +31,16 @@ pub(crate) fn resolve_stray(context: &Context, stray: &Arc<Stray>) -> Option<Vec
             SETTLE_MS,
         );
         return Some(changes);
+    }
+    // A release has covered this sandbox without ending the stray, for example because it was for
+    // the same container ID on another node. An allocation would contradict that release's
+    // tombstone (invariant A8), so the sandbox keeps its addresses as a stray.
+    let tombstone = ledger.tombstone(&stray.key);
+    if ledger.version() >= V13
+        && tombstone
+            .is_some_and(|row| row.boot == stray.boot && row.invoked_at_ms >= stray.invoked_at_ms)
+    {
+        return None;
     }
     let addresses = || stray.addresses.iter().copied();
     if !addresses().all(|address| ledger.stray_holder(address) == Some(stray)) {

@@ -188,8 +188,8 @@ impl Model {
         own.is_some_and(|own| own.bind.node.0 == node && own.bind.addresses == live.addresses)
     }
 
-    /// Its DEL has overtaken the report.
-    fn is_buried(&self, live: &Live) -> bool {
+    /// A tombstone says that the sandbox was deleted.
+    pub fn is_buried(&self, live: &Live) -> bool {
         let tombstone = self.tombstones.get(&live.key);
         tombstone.is_some_and(|(boot, at, _)| *boot == live.boot && *at >= live.invoked_at_ms)
     }

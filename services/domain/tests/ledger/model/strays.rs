@@ -78,7 +78,8 @@ impl Model {
             self.end_strays(std::slice::from_ref(key), 2_000);
             return Some(());
         }
-        if addresses.iter().any(|at| self.winner(*at) != Some(&stray)) {
+        let has_rival = addresses.iter().any(|at| self.winner(*at) != Some(&stray));
+        if has_rival || self.is_buried(&stray.live) {
             return None;
         }
         let holder = addresses.iter().find_map(|at| self.holder(*at));
