@@ -7,13 +7,13 @@ mod draft;
 pub(crate) use claim::updated_claim;
 
 use super::create_vswitch::quarantine_reported_addresses;
-use super::{Context, Decided, Decision, delete_vswitch, invalid, recovering, set_vswitch};
-use crate::command::{DeleteVSwitch, MergeCopy};
+use super::{Context, Decided, Decision, invalid, recovering, set_vswitch};
+use crate::command::MergeCopy;
 use crate::id::{ClusterName, NodeId, NodePoolId, PodNetworkingId, Revision, VSwitchId};
 use crate::merge::rows::{RowName, find};
 use crate::outcome::{Outcome, Refusal};
 use crate::reference;
-use crate::row::{Change, Record, Recovery, VSwitch};
+use crate::row::{Change, Phase, Record, Recovery, VSwitch};
 use draft::Draft;
 use std::sync::Arc;
 
@@ -46,13 +46,7 @@ fn remove(mut draft: Draft, row: &Record) -> Result<Vec<Change>, Refusal> {
     match find(draft.ledger(), row) {
         None => {}
         Some(Record::Claim(own)) => claim::remove(&mut draft, &own)?,
-        Some(Record::VSwitch(own)) => {
-            draft.vacate(&own, |_| true);
-            let command = DeleteVSwitch {
-                name: own.name.clone(),
-            };
-            draft.try_step(|context| Ok(delete_vswitch::decide(context, &command)?.changes))?;
-        }
+        Some(Record::VSwitch(own)) => remove_vswitch(&mut draft, own)?,
         Some(Record::Node(_)) => return Err(not_in_a_copy()),
         Some(own) => {
             let creation = Change::of_record(own).ok_or_else(not_in_a_copy)?;
@@ -92,6 +86,31 @@ fn put_vswitch(draft: &mut Draft, copied: &VSwitch) -> Result<(), Refusal> {
     row.id = own.id;
     draft.vacate(&own, |at| !row.contains(at) || row.excludes(at));
     draft.try_step(|context| Ok(set_vswitch::replace(context, &own, row)?.changes))
+}
+
+/// Deletes a vSwitch that no pod or claim uses. The usual command would refuse, because all unused
+/// addresses count as quarantined during a recovery.
+fn remove_vswitch(draft: &mut Draft, own: Arc<VSwitch>) -> Result<(), Refusal> {
+    draft.vacate(&own, |_| true);
+    let is_used = |state| !set_vswitch::is_forgettable(Phase::of(Some(&state)));
+    let used = draft
+        .ledger()
+        .addresses(own.id)
+        .find_map(|(address, state)| is_used(state).then_some(address));
+    if let Some(address) = used {
+        return Err(Refusal::InUse {
+            what: "vSwitch",
+            name: own.name.to_string(),
+            by: format!("{address} is in use; delete the vSwitch again when it is unused"),
+        });
+    }
+    let removal = Change::VSwitch {
+        id: own.id,
+        before: Some(own),
+        after: None,
+    };
+    draft.step(|_| vec![removal]);
+    Ok(())
 }
 
 fn create_vswitch(context: &Context, row: VSwitch) -> Result<Vec<Change>, Refusal> {
