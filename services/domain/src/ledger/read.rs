@@ -152,7 +152,7 @@ impl Ledger {
     }
 
     /// Returns the address's state without its details. This is cheaper than `address_state`.
-    pub(crate) fn phase(&self, address: IpAddr) -> Phase {
+    pub fn phase(&self, address: IpAddr) -> Phase {
         let place = self.addresses.get(number(address));
         place.map_or(Phase::NeverUsed, CompactState::phase)
     }
