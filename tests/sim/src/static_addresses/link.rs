@@ -87,6 +87,7 @@ pub fn request<T>(role: Role, message: T) -> Request<T> {
         trace_id: None,
         certificate: None,
         is_ahead: false,
+        address: None,
     });
     request
 }
