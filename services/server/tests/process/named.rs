@@ -6,6 +6,7 @@ use crate::harness::*;
 use crate::multus;
 use berth_proto::v1::claims_client::ClaimsClient;
 use berth_proto::v1::{self, facts_report::Report};
+use berth_testkit::polling::eventually;
 use std::path::Path;
 
 /// A server that knows the pods web-0 to web-2 of a StatefulSet.
@@ -205,4 +206,44 @@ async fn a_name_keeps_its_listed_address() {
             site.end(&request).await;
         }
     }
+}
+
+/// Promise: a server holds a template's address in both IP families, and reports an address that it cannot hold. A new claim takes both addresses over.
+#[tokio::test]
+async fn a_template_holds_its_address() {
+    let (mut site, mut source) = multus::site().await;
+    let both = v1::CreateVSwitchRequest {
+        ipv6_cidr: "fd00:6::/64".into(),
+        ..vswitch("both", "10.0.6.0/24")
+    };
+    site.admin.create_v_switch(both).await.expect("a vSwitch");
+    let template = |list: &str| {
+        Report::Workload(v1::WorkloadFact {
+            namespace: "web".into(),
+            name: "StatefulSet/db".into(),
+            pod_annotations: [("berth.io/address".into(), list.into())].into(),
+            ..Default::default()
+        })
+    };
+    let mistyped = template("10.0.6.20, 10.9.6.21");
+    source.say(mistyped).await.expect("taken");
+    let held = eventually("the address is held", async || {
+        let request = v1::GetClaimRequest {
+            name: "main/web/key=address-10.0.6.20".into(),
+            ..Default::default()
+        };
+        site.admin.get_claim(request).await
+    });
+    let addresses = held.await.into_inner().addresses;
+    assert_eq!(addresses.len(), 2);
+    assert_eq!(site.events().await, ["AddressNotHeld"]);
+
+    let own = v1::CreateClaimRequest {
+        vswitch: "both".into(),
+        ..claim("db-0", &["10.0.6.20"], "never")
+    };
+    let made = site.admin.create_claim(own).await.expect("taken over");
+    assert_eq!(made.into_inner().addresses, addresses);
+    source.say(template("10.0.6.20")).await.expect("taken");
+    assert_eq!(site.warnings().await, "");
 }

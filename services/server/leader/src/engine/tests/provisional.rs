@@ -14,6 +14,7 @@ use berthd_allocator::sessions::Times;
 use berthd_facts::Session;
 use berthd_replica::request::Allocate;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 const ADDRESS: &str = "berth.io/address";
 const POLICY: &str = "berth.io/static-address";
@@ -175,7 +176,15 @@ fn warm_and_released_addresses_are_held() {
     run(async {
         let mut site = Site::new().await;
         done(&site.backend, register_node("n2", 4)).await;
+        // A node gets warm addresses only after its first ADD.
+        let first = Allocate {
+            node: NodeName::new("n2").expect("a name"),
+            ..site.pod("first", "", &[])
+        };
+        allocate(&site.backend, first).await;
+        let deadline = Instant::now() + Duration::from_secs(30);
         let warm = loop {
+            assert!(Instant::now() < deadline, "the node gets no warm address");
             let ledger = site.ledger().await;
             let node = ledger.nodes().last().expect("n2").id;
             if let Some((address, _)) = ledger.node_unbound_addresses(node).next() {
