@@ -238,9 +238,10 @@ fn a_suspended_egress_claim_is_an_orphan() {
     let to = berth_domain::version::V13;
     world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
     world.claim.identity = ClaimIdentity::parse("egress=partner").expect("a name");
+    let vswitch = world.ledger.vswitches().next().expect("one").id;
     world.apply(Command::CreateClaim(CreateClaim {
         name: world.claim.clone(),
-        vswitch: world.ledger.vswitches().next().expect("one").id,
+        vswitch,
         addresses: vec![ip("10.0.0.9")],
         policy: Policy::Never,
         security_groups: Vec::new(),
