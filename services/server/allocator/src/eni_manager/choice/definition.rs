@@ -301,7 +301,10 @@ pub(super) fn check_claim(add: &Add, claim: &Claim, world: &World<'_>) -> Result
     let ranges = definition.ranges.iter().take(RANGES_ADVISED_MAX);
     let options = Vec::from_iter(ranges.map(|range| format!("--address {range}"))).join(" ");
     let command = match name.template() {
-        Some(template) => format!("berthctl claim template set {template} {options}"),
+        Some(template) => format!(
+            "berthctl claim template set {}/{} --cluster {} {options}",
+            template.namespace, template.name, template.cluster
+        ),
         None => format!(
             "berthctl claim move {name} --vswitch {} {options}",
             vswitch.name
