@@ -6,7 +6,7 @@
 
 use super::{Context, Decided, Decision, given, is_shared_eni_primary, tenants};
 use crate::command::{AwaitAddress, Command};
-use crate::id::{ClaimName, VSwitchId};
+use crate::id::VSwitchId;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Claim, Earmark, FormerClaim, Phase};

@@ -50,6 +50,26 @@ pub(super) async fn make_way_for_ip_claim(
     end(service, caller, change, claims).await
 }
 
+/// Makes room for the claim `name` to move to the addresses in `ranges`. A pod template of the same
+/// namespace may name such an address too, and so hold it in a claim that no pod has used.
+pub(super) async fn make_way_for_move(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    name: &ClaimName,
+    ranges: &[AddressRange],
+) -> Ended {
+    let singles = ranges.iter().filter(|range| range.first == range.last);
+    let addresses = Vec::from_iter(singles.map(|range| range.first));
+    let name = name.clone();
+    let found = service.backend.reads.read(move |ledger| {
+        let claims = addresses.iter().filter_map(|at| ledger.claim_with(*at));
+        let others = claims.filter(|claim| claim.name != name && claim.yields_to(&name));
+        Vec::from_iter(others.cloned())
+    });
+    end(service, caller, change, found.await?).await
+}
+
 /// Deletes the claim of an IPClaim object that is being deleted, even though a terminating pod
 /// still uses the claim. Returns `None` if no IPClaim of this name is being deleted, or if no pod
 /// uses the claim.

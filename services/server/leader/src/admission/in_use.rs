@@ -14,10 +14,11 @@ use std::net::IpAddr;
 pub fn in_use(ledger: &Ledger, address: IpAddr, request: &Allocate) -> Option<Refusal> {
     let mut refusal = ledger.in_use_error(address)?;
     let pod = ledger.holder(address);
-    let claim = ledger.claim_with(address);
+    let claim = ledger.claim_with(address).map(|row| &row.name);
+    let claim = claim.or_else(|| ledger.earmark(address)?.awaited_by.as_ref());
     let owner = pod
         .map(|row| (&row.key.cluster, &row.pod.namespace))
-        .or(claim.map(|row| (&row.name.cluster, &row.name.namespace)));
+        .or(claim.map(|name| (&name.cluster, &name.namespace)));
     let namespace = &request.pod.namespace;
     if let Refusal::AddressInUse { holder, .. } = &mut refusal
         && !namespace.as_str().is_empty()

@@ -77,6 +77,7 @@ fn shard_key(record: &Record) -> Option<u64> {
             ..
         } => Some(claim.0),
         Record::Eni(row) => Some(row.number.0),
+        Record::Earmark(row) => Some(berth_domain::address::number(row.address) as u64),
         Record::Node(row) => Some(row.id.0),
         Record::Session(row) => Some(row.node.0),
         Record::Identity(row) => Some(crc32c::crc32c(row.name.as_str().as_bytes()).into()),

@@ -166,8 +166,14 @@ impl EniManagerState {
         out: &mut Vec<Effect>,
     ) -> Option<Box<Add>> {
         let vswitch = choice.vswitch;
+        // A new claim asks for the address that it had before it was deleted.
+        let is_former = |address| {
+            let earmark = world.view.earmarks().get(address);
+            choice.claim != berth_domain::command::BindClaim::None
+                && earmark.is_some_and(|row| row.former.is_some())
+        };
         let is_asked_for = matches!(&refusal, Refusal::Taken { address }
-            if add.request.requested.contains(address) || choice.is_named_by_owner(address));
+            if add.request.requested.contains(address) || choice.is_named_by_owner(address) || is_former(*address));
         self.put_back(choice, out);
         let may_pass = matches!(
             refusal,

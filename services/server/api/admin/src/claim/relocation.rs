@@ -1,7 +1,7 @@
 //! Handles the admin call that gives a claim other addresses, at once or with its next pod.
 
 use super::super::chosen::{self, RequestedAddresses};
-use super::super::{AdminService, pool};
+use super::super::{AdminService, give_way, pool};
 use super::change::{find_after_change, id_of};
 use super::{leaves_a_choice, missing, place};
 use berth_domain::Ledger;
@@ -48,6 +48,7 @@ pub(crate) async fn relocate(
     vswitches.extend(pool::names("other_vswitches", &request.other_vswitches)?);
     let ranges = decode::ranges("addresses", &request.addresses)?;
     let id = id_of(service, &claim).await?;
+    give_way::make_way_for_move(service, caller, &change, &claim, &ranges).await?;
     let named = service
         .requested_addresses(Requester::Claim(claim.clone()), ranges)
         .await?;
