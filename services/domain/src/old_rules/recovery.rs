@@ -133,15 +133,16 @@ fn a_stray_is_not_adopted_against_a_tombstone() {
             let mut world = World::at(version);
             world.bind(world.add("a", ADDRESS));
             restore(&mut world);
-            for (node, address) in world.nodes.into_iter().zip([ADDRESS, "10.0.0.10"]) {
-                let namesake = running(world.add("a", address));
+            // Two nodes report the same sandbox, as machines do that were cloned while running.
+            for node in world.nodes {
+                let namesake = running(world.add("a", ADDRESS));
                 report(&mut world, node, vec![namesake]);
             }
             let del = world.del("a");
             assert!(accepts(&mut world, Command::Release(del)));
             let broken = crate::invariant::check_all(&world.ledger);
             (
-                world.ledger.phase(ip("10.0.0.10")),
+                world.ledger.phase(ip(ADDRESS)),
                 Vec::from_iter(broken.iter().map(|rule| rule.id)),
             )
         },
