@@ -9,7 +9,9 @@ impl Claim {
     /// release policy. It stops being provisional if an administrator moves or transfers it, or
     /// sets its policy.
     pub fn is_provisional(&self) -> bool {
-        self.first_add_wall_ms != 0 && self.is_unused()
+        self.first_add_wall_ms != 0
+            && matches!(self.state, ClaimState::Held { .. })
+            && self.life_cycle.as_ref().is_some_and(|row| !row.had_holder)
     }
 
     /// Returns true if a new claim called `name` may take over this claim's addresses.

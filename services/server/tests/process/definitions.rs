@@ -57,7 +57,8 @@ impl Site {
         let mut troubles = listed.expect("a list").into_inner().troubles;
         troubles.retain(|trouble| {
             trouble.reason.ends_with("Ignored")
-                || ["NoStaticAddress", "AddressDiffers"].contains(&trouble.reason.as_str())
+                || ["NoStaticAddress", "AddressDiffers", "AddressNotHeld"]
+                    .contains(&trouble.reason.as_str())
         });
         troubles
     }
