@@ -3,6 +3,8 @@
 //!
 //! The ledger records only who reports for each cluster, so that a new leader waits for the
 //! reports. See `store/reporters.rs`.
+//!
+//! This crate knows nothing of how a report arrives, or of how addresses are chosen.
 
 // `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
 // instead.

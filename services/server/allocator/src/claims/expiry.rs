@@ -80,7 +80,8 @@ impl Expiry {
     /// Records whether the claim is surplus now. Returns true if it has been so for `GRACE_MS`.
     fn has_grace_ended(&mut self, claim: &Claim, is_surplus: bool, inputs: &Inputs<'_>) -> bool {
         let seen = self.surplus.remove(&claim.id);
-        // The claim may be needed again, if Kubernetes has changed since the operator's last report.
+        // The claim may be needed again, if Kubernetes has changed since the operator's last
+        // report.
         if !is_surplus || inputs.facts.may_miss_changes(&claim.name.cluster) {
             return false;
         }

@@ -254,8 +254,8 @@ impl Facts {
     }
 
     /// Returns true if the operator may be unable to start without this pod. Such a pod belongs to
-    /// the cluster's DNS, through which the operator may find the servers. Or it is in the namespace
-    /// of an admission webhook that must admit the operator's pod.
+    /// the cluster's DNS, through which the operator may find the servers. Or it is in the
+    /// namespace of an admission webhook that must admit the operator's pod.
     pub fn is_needed_by_operator(&self, cluster: &ClusterName, pod: &PodIdentity) -> bool {
         let is_dns = pod.namespace.as_str() == "kube-system" && pod.name.as_str().contains("dns");
         let state = self.state();

@@ -92,7 +92,8 @@ fn check_owner(add: &Add, world: &World<'_>) -> Result<(), String> {
 }
 
 /// Fails if a PodNetworking rule may apply to the pod. If the absent operator needs the pod
-/// (`is_needed`), rules that could select any namespace are ignored, unless they isolate their pods.
+/// (`is_needed`), rules that could select any namespace are ignored, unless they isolate their
+/// pods.
 fn check_rules(
     add: &Add,
     node: &Node,

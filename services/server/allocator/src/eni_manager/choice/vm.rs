@@ -115,9 +115,9 @@ impl Case<'_> {
         if self.world.facts.is_dismissed(&add.key.cluster) {
             return Ok(());
         }
-        // Without the operator's report, we cannot tell which claim belongs to the pod. In a cluster
-        // that has no operator, wait only if the namespace has claims that belong to virtual
-        // machines or IPAMClaims.
+        // Without the operator's report, we cannot tell which claim belongs to the pod. In a
+        // cluster that has no operator, wait only if the namespace has claims that belong to
+        // virtual machines or IPAMClaims.
         let may_have_claim = || {
             self.world
                 .view
