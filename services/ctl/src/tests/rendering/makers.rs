@@ -330,6 +330,9 @@ fn wire_claim() -> v1::Claim {
         failover: None,
         orphaned_by: String::new(),
         egress: None,
+        next_vswitch: String::new(),
+        next_addresses: Vec::new(),
+        is_ending: false,
     }
 }
 
