@@ -230,8 +230,10 @@ impl Agent {
         // The ledger may have lost the record that it lent these addresses.
         self.lent.clear();
         self.recalled = Default::default();
-        let mut survey = Survey::default();
-        survey.addresses = Some(BTreeSet::new());
+        let survey = Survey {
+            addresses: Some(BTreeSet::new()),
+            ..Survey::default()
+        };
         let request = NodeReportRequest {
             node: make::node_name(self.node).to_string(),
             identity: machine_id(self.node).to_string(),

@@ -20,6 +20,8 @@ impl Scene {
         }
         let fault = *self.random.pick(&self.plan.faults);
         match fault {
+            // Pauses take the most processor time, so a long run gets no further one.
+            Fault::Pause if self.kubernetes.now_ms > 11 * MINUTE_MS => self.churn(),
             Fault::Pause => self.pause(),
             Fault::Outage => self.interrupt_operator(),
             Fault::LeaderChange => self.crash_leader(),

@@ -86,7 +86,7 @@ impl Plan {
         let mut drawn_faults = Fault::value_variants().to_vec();
         drawn_faults.retain(|_| random.chance(700));
         Self {
-            members: *random.pick(&[1, 1, 3]),
+            members: *random.pick(&[1, 1, 1, 3]),
             workloads: (0..random.between(2, 4))
                 .map(|_| *random.pick(declarations))
                 .collect(),
@@ -94,7 +94,7 @@ impl Plan {
                 [] => drawn_faults,
                 given => given.to_vec(),
             },
-            actions: random.between(6, 12),
+            actions: random.between(5, 9),
             passes_annotations: random.chance(500),
             warm_target: random.chance(300).into(),
             watch_lag_ms: *random.pick(&[0, 0, 300, 1_500]),

@@ -28,6 +28,8 @@ const FIRST_HOST: u8 = 10;
 const SPARE_ADDRESSES: usize = 4;
 /// How long the users wait for their pods before they go on. Pods may wait during an outage.
 const SETTLE_MS: u64 = 10_000;
+/// How long the leader has to act on a new declaration.
+const HOLD_WITHIN_MS: u64 = 60_000;
 /// How long the pods have to start, once all faults have ended.
 const START_WITHIN_MS: u64 = 300_000;
 
@@ -127,8 +129,15 @@ impl Scene {
         let replicas = self.random.between(0, self.workloads[number].size as u64);
         self.scale(number, replicas as usize);
         self.settle()?;
-        // Give the leader time to act on the report, and to recall warm addresses.
-        self.wait(20_000)
+        // A real leader holds a named address within a second, or 15 s if it must recall it from an
+        // agent. That takes many moments, so the next fault must not begin at once. If the address
+        // is not held by the limit, the run goes on, and the oracle sees the consequences.
+        let named = self.workloads[number].addresses.clone();
+        let are_held = |scene: &Self| {
+            let ledger = scene.world.cluster.oracle.ledger();
+            named.iter().all(|at| ledger.claim_with(*at).is_some())
+        };
+        self.wait_for(HOLD_WITHIN_MS, are_held).map(drop)
     }
 
     /// Chooses addresses that no other workload has. An annotation may name one that an ordinary

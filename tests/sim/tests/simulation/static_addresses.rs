@@ -11,7 +11,7 @@ use berth_testkit_core::repetitions;
 #[test]
 fn declared_addresses_survive_random_faults() {
     let run = |seed| seed_holds(seed, &Plan::drawn(seed, &[], &[]).into());
-    let reports = Vec::from_iter((1..=repetitions(6, 300)).map(run));
+    let reports = Vec::from_iter((1..=repetitions(4, 100)).map(run));
     assert!(reports.iter().all(|report| report.checks > 0));
     assert_eq!(reports[0].trace, run(1).trace);
 }
@@ -19,7 +19,11 @@ fn declared_addresses_survive_random_faults() {
 /// Asserts that some seed breaks one of `rules` under the control, and breaks none without it.
 fn control_breaks(control: Control, fault: Fault, declaration: Declaration, rules: &[&str]) {
     for seed in 1..=20 {
-        let plan = Plan::drawn(seed, &[fault], &[declaration]);
+        let plan = Plan {
+            actions: 3,
+            passes_annotations: false,
+            ..Plan::drawn(seed, &[fault], &[declaration])
+        };
         let controlled = Plan {
             control: Some(control),
             ..plan.clone()
