@@ -232,7 +232,7 @@ fn an_unreported_kind_is_not_gone() {
 #[test]
 fn a_suspended_egress_claim_is_an_orphan() {
     use berth_domain::command::{CreateClaim, EgressChange, SetEgress};
-    use berth_domain::row::{EgressSpec, PORTS_PER_NODE};
+    use berth_domain::row::{Announce, EgressSpec, PORTS_PER_NODE};
 
     let mut world = World::new();
     let to = berth_domain::version::V13;
