@@ -227,7 +227,7 @@ impl CopyUpdater<'_> {
             .iter()
             .any(|part| part.values().map(|bytes| bytes.0.len()).sum::<usize>() > SECRET_BYTES_MAX);
         if first.is_wanted {
-            stored = offer::send(self.apis, self.berth, &manifest, first.is_behind).await;
+            stored = offer::send(self.apis, self.berth, first.is_behind).await;
         } else if first.is_behind || is_too_large {
             let problem = if is_too_large {
                 IS_TOO_LARGE

@@ -35,10 +35,9 @@ pub(super) async fn answer_recoveries(apis: &Apis, berth: &Client, runner: &Runn
 }
 
 pub(super) async fn send_if_wanted(apis: &Apis, berth: &Client) -> Result<(), TaskError> {
-    let manifest = Manifest::read(apis).await?;
-    let compared = compare(apis, berth, &manifest).await?;
+    let compared = compare(apis, berth).await?;
     if compared.is_wanted {
-        send(apis, berth, &manifest, compared.is_behind).await?;
+        send(apis, berth, compared.is_behind).await?;
     }
     Ok(())
 }
@@ -52,14 +51,13 @@ pub async fn was_ledger_complete(
     read_revision: u64,
     newest_id: u64,
 ) -> Result<bool, TaskError> {
-    let manifest = Manifest::read(apis).await?;
-    let compared = compare(apis, berth, &manifest).await?;
+    let compared = compare(apis, berth).await?;
     if compared.is_behind || compared.is_wanted {
         return Ok(false);
     }
     if newest_id > compared.revision {
         // The servers begin a recovery now, unless the object is from an earlier installation.
-        send(apis, berth, &manifest, false).await?;
+        send(apis, berth, false).await?;
     }
     let now = berth.get_recovery(GetRecoveryRequest::default()).await?;
     let closed_revision = now.recovery.map(|last| last.closed_revision);
@@ -68,13 +66,9 @@ pub async fn was_ledger_complete(
 }
 
 /// Asks the leader how the stored copy compares with the ledger.
-async fn compare(
-    apis: &Apis,
-    berth: &Client,
-    manifest: &Manifest,
-) -> Result<CopyLedgerResponse, TaskError> {
+async fn compare(apis: &Apis, berth: &Client) -> Result<CopyLedgerResponse, TaskError> {
     let request = CopyLedgerRequest {
-        stored: manifest.copy(CURRENT),
+        stored: Manifest::read(apis).await?.copy(CURRENT),
         cluster: apis.cluster.clone(),
         only_compare: true,
         ..CopyLedgerRequest::default()
@@ -86,14 +80,11 @@ async fn compare(
 
 /// Sends the generated IPClaims, and the copy if the ledger `is_behind` it. Returns when the servers
 /// have merged them.
-pub(super) async fn send(
-    apis: &Apis,
-    berth: &Client,
-    manifest: &Manifest,
-    is_behind: bool,
-) -> Result<(), TaskError> {
-    // An administrator who wants an older state removes the current copy. `kubectl berth restore`
-    // keeps it as the previous one.
+pub(super) async fn send(apis: &Apis, berth: &Client, is_behind: bool) -> Result<(), TaskError> {
+    // An administrator who wants an older state removes the current copy while the servers are
+    // stopped, so read it only now that they have answered. `kubectl berth restore` keeps the
+    // removed copy as the previous one.
+    let manifest = Manifest::read(apis).await?;
     let is_dismissed = apis.keeps_copy && manifest.copy(CURRENT).is_none();
     let copy = manifest.copy(if is_dismissed { PREVIOUS } else { CURRENT });
     let position = copy.as_ref().and_then(|copy| copy.position.as_ref());
