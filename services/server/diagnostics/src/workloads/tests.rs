@@ -238,11 +238,17 @@ fn a_suspended_egress_claim_is_an_orphan() {
     let to = berth_domain::version::V13;
     world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
     world.claim.identity = ClaimIdentity::parse("egress=partner").expect("a name");
-    let vswitch = world.ledger.vswitches().next().expect("one").id;
+    let mut public = create_vswitch("public", "10.0.1.0/24", 1_000).command;
+    if let Command::CreateVSwitch(create) = &mut public {
+        create.outside.announce = Announce::Link;
+    }
+    world.apply(public);
+    let address = ip("10.0.1.9");
+    let vswitch = world.ledger.vswitch_containing(address).expect("one").id;
     world.apply(Command::CreateClaim(CreateClaim {
         name: world.claim.clone(),
         vswitch,
-        addresses: vec![ip("10.0.0.9")],
+        addresses: vec![address],
         policy: Policy::Never,
         security_groups: Vec::new(),
     }));
