@@ -22,6 +22,7 @@ async fn closed_after_s(sent: &str) -> Option<u64> {
         slot: Slots::new(1).take().await.0,
         credential: None,
         local: ([127, 0, 0, 1], 0).into(),
+        remote: ([127, 0, 0, 1], 0).into(),
         closing,
     };
     near.write_all(sent.as_bytes()).await.expect("sent");
