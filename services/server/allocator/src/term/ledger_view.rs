@@ -587,7 +587,8 @@ impl LedgerView {
             if matches!(after.state, ClaimState::Bound { .. }) {
                 self.promises.end(&after.name);
                 self.bound.insert(id);
-            } else if after.policy != Policy::Never && !after.is_unused() || after.is_provisional()
+            } else if after.policy != Policy::Never && !after.is_unused()
+                || after.name.pod().is_none() && after.is_provisional()
             {
                 self.expiring.insert(id);
             }
