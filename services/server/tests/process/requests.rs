@@ -169,11 +169,11 @@ async fn an_edit_is_reported() {
     for (edit, remedy) in [
         ((STATIC, " Keep"), "claim extend main/web/a --policy keep"),
         ((STATIC, "always"), "is not a release policy"),
-        ((ADDRESS, "10.0.3.77"), "claim delete main/web/a"),
+        ((ADDRESS, "10.0.3.77"), ": run `kubectl delete pod a -n web`"),
         (("berth.io/claim", "vip"), "claim delete main/web/a"),
         (
             ("berth.io/vswitch", "Backup"),
-            "claim move main/web/a --vswitch backup",
+            ": run `kubectl delete pod a -n web`",
         ),
     ] {
         pod(&mut source, ("namesake", "a"), "", &[edit]).await;
@@ -196,6 +196,7 @@ async fn an_edit_is_reported() {
     };
     assert_eq!(count_outside(rule.clone()).await, 1);
     assert_warns(&mut site, "should have vSwitch storage (PodNetworking all)").await;
+    assert_warns(&mut site, "claim move main/web/a --vswitch storage").await;
     let vswitches = Vec::new();
     assert_eq!(
         count_outside(v1::SetPodNetworkingRequest { vswitches, ..rule }).await,

@@ -124,7 +124,7 @@ const NAMES: &[(Column, &str)] = &[
         "id revision size free idle bound held excluded other state node endsin endsinms awaits awaitsms generation holder holderpod \
          lostto lostsincems releaseatms children utilization depth created lastupdated assigned \
          available availableipaddresscount availableipv4addresses mastersubnet warnings \
-         egressannouncers egressannouncing egressisending egressunready",
+         egressannouncers egressannouncing egressisending egressissuspended egressunready isending nextvswitch nextaddresses",
     ),
 ];
 
