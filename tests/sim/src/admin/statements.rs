@@ -344,6 +344,52 @@ pub const STATEMENTS: &[Draw] = &[
             report,
         }))
     },
+    |rows| {
+        let (row, shared) = (Record::Claim(rows.claim()?.clone()), rows.ledger.revision());
+        let finish = MergeCopy::Finish {
+            cluster: text(ANNEX, ClusterName::new),
+            copied: Some(shared),
+        };
+        let put = MergeCopy::Put {
+            row: row.clone(),
+            shared,
+        };
+        rows.pick([put, MergeCopy::Remove { row, shared }, finish])
+            .map(Command::MergeCopy)
+    },
+    |rows| {
+        let CreateClaim {
+            vswitch, addresses, ..
+        } = claim(rows)?;
+        Some(Command::SetNextAddress(SetNextAddress {
+            claim: rows.claim()?.id,
+            next: rows.flag().then_some(NextAddress {
+                vswitch,
+                addresses,
+                source: MoveSource::Command,
+            }),
+        }))
+    },
+    |rows| {
+        Some(Command::AwaitAddress(AwaitAddress {
+            address: claim(rows)?.addresses[0],
+            claim: rows.claim_name(),
+            is_awaited: rows.flag(),
+        }))
+    },
+    |rows| {
+        Some(Command::SetReporter(Arc::new(Reporter {
+            cluster: text(&rows.word(), ClusterName::new),
+            kind: ReporterKind::Operator,
+            needed_namespaces: Vec::new(),
+        })))
+    },
+    |rows| {
+        Some(Command::DeleteReporter(text(
+            &rows.word(),
+            ClusterName::new,
+        )))
+    },
 ];
 
 /// A bind of any address, on the node and the ENI that have it.

@@ -3,6 +3,7 @@
 use crate::judge::{finds, holds};
 use crate::plans::{ADDRESSES, small, start_all};
 use crate::restores::{recover, with_a_static_pod};
+use berth_domain::command::{Command, ConfirmNode, Word};
 use berth_domain::planted::Planted as Ledger;
 use berth_sim::plan::{Comeback, Plan};
 use berth_sim::planted::Bug;
@@ -33,8 +34,17 @@ fn meet_the_old_majority(script: &mut Script, rebuilds: &[Comeback]) -> Went {
     script.lose_servers(old, Comeback::OldMajority)?;
     script.schedule(ADDRESSES, 1);
     script.wait(40)?;
-    // A cluster that takes itself for rolled back serves once it has given up on machine 0.
+    // A cluster that takes itself for rolled back serves once an administrator has given up on
+    // machine 0.
     if script.ledger().is_recovering() {
+        let waiting = script.ledger().recovery().map(|row| row.waiting.clone());
+        for node in waiting.unwrap_or_default() {
+            script.propose(Command::ConfirmNode(ConfirmNode {
+                node,
+                word: Word::Admin,
+                live: Vec::new(),
+            }));
+        }
         script.live(ADDRESSES)?;
     }
     assert!(
