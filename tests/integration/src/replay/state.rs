@@ -115,7 +115,7 @@ impl<'a> ReplayState<'a> {
             Some((text, written_ms)) => text::later(text, now_ms.saturating_sub(*written_ms)),
             None => never.to_owned(),
         };
-        if known != row.before {
+        if known != text::without_boots(&row.before) {
             let (revision, kind, name) = (group.revision, &row.kind, &row.key);
             let what = format!(
                 "revision {revision} finds {kind} {name} {:?}, but it was {known:?}",
@@ -125,7 +125,7 @@ impl<'a> ReplayState<'a> {
         }
         match row.after.as_str() {
             "" => self.rows.remove(&key),
-            after => self.rows.insert(key, (after.to_owned(), now_ms)),
+            after => self.rows.insert(key, (text::without_boots(after), now_ms)),
         };
     }
 

@@ -41,6 +41,14 @@ pub(super) fn state(text: &str) -> &str {
     }
 }
 
+/// Returns a row's text without a node's boots. An event lists only the boots that it changed, so
+/// two events' lists cannot be compared.
+pub(super) fn without_boots(text: &str) -> String {
+    let is_boots = |part: &&str| *part == "no boots" || part.starts_with("boots ");
+    let parts: Vec<&str> = text.split(", ").filter(|part| !is_boots(part)).collect();
+    parts.join(", ")
+}
+
 /// What a row is for so long only: "cooling for 30s", "kept for 5m".
 const PASSING: [&str; 2] = ["cooling for ", "kept for "];
 
