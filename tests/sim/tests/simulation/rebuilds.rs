@@ -70,7 +70,8 @@ fn a_surviving_majority_is_refused() {
 #[test]
 fn the_copy_keeps_the_lineage() {
     let bug = Bug::Ledger(Ledger::LineageForgotten);
-    finds(plan(), bug, "A1", |script| {
+    // Once the old cluster serves, machine 1 also loses its routes to the pods of machine 0.
+    finds(plan(), bug, "A1 or N1", |script| {
         meet_the_old_majority(script, &[Comeback::RebuiltFromNothing; 2])
     });
 }
