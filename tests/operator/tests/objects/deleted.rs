@@ -53,16 +53,15 @@ async fn no_finalizer_stays() {
     world.start_pod("db-0").await;
     api.kubernetes.delete(&path("ipclaims/db-0")).await;
     api.gone("ipclaims/db-0").await;
-    assert!(
-        api.event("ipclaims.berth.io", "Orphaned")
-            .await
-            .contains("default/shop/db-0")
-    );
-    assert_eq!(world.claim("db-0").await.expect("it stays").state, "bound");
+    let claim = world.claim("db-0").await.expect("it stays");
+    assert_eq!(claim.state, "bound");
+    assert!(claim.is_ending, "the ledger has recorded the deletion");
 
     world.cluster.members()[0].kill().expect("killed");
     api.kubernetes.delete(&path("ipclaimtemplates/web")).await;
     api.gone("ipclaimtemplates/web").await;
+    let orphan = api.event("ipclaimtemplates.berth.io", "Orphaned").await;
+    assert!(orphan.contains("default/shop/web"), "{orphan}");
 
     operator.kill();
     api.kubernetes.delete(&path("vswitches/storage")).await;
