@@ -1,5 +1,5 @@
-//! Plans how a recovering ledger takes over what Kubernetes knows: the operator's copy of the claims
-//! and settings, and the generated IPClaims that are newer than that copy.
+//! Plans how a recovering ledger takes over what Kubernetes knows: the operator's copy of the
+//! claims and settings, and the generated IPClaims that are newer than that copy.
 //!
 //! A running cluster changes only through its log, so the copy is merged row by row, with one
 //! [`MergeCopy`] command each. The caller runs through [`Stage::ALL`], and applies each stage's

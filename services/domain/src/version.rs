@@ -111,7 +111,15 @@ pub const V11: ClusterVersion = ClusterVersion(11);
 /// - adding a second IP family to an existing vSwitch, and
 /// - adding an address of that family to the vSwitch's existing claims (`move-claim`).
 pub const V12: ClusterVersion = ClusterVersion(12);
-/// Cluster version 13 has everything that release 0.10.0 adds to the log.
+/// Cluster version 13 added:
+/// - a claim's next address, the UID of its last pod, and the request to end it,
+/// - earmarks, which keep an address for a deleted claim or for one that waits,
+/// - provisional claims, and the note that a workload names a claim's address,
+/// - the record of each Kubernetes cluster's operator (`set-reporter`, `delete-reporter`),
+/// - merging Kubernetes' copy into a recovered ledger (`merge-copy`),
+/// - the IP address of each boot of a node (`note-boot`),
+/// - suspending an egress claim whose namespace was deleted, and
+/// - keeping a stray address that a tombstone covers.
 pub const V13: ClusterVersion = ClusterVersion(13);
 /// A cluster version that no release has yet. Test builds support it in order to rehearse an
 /// upgrade.

@@ -61,7 +61,8 @@ pub fn free_sets(
 /// Two more kinds of addresses in the ranges then count as available, because the leader can take
 /// them back:
 /// - pre-allocated addresses, and
-/// - those in `own_cooling`, which the same claims released recently or which are earmarked for them.
+/// - those in `own_cooling`, which the same claims released recently or which are earmarked for
+///   them.
 ///
 /// An address that another claim waits for is never chosen, and one that a deleted claim had is
 /// chosen last.

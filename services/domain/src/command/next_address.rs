@@ -11,7 +11,8 @@ stored! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNextAddress {
         pub claim: ClaimId = 1,
-        /// The next address, or `None` to cancel it. A pod with a dynamic address may still have it.
+        /// The next address, or `None` to cancel it. A pod with a dynamic address may still have
+        /// it.
         pub next: Option<NextAddress> = 2,
     }
 }
@@ -24,8 +25,8 @@ stored! {
         pub claim: ClaimId = 1,
         /// The UID of the pod that is about to start.
         pub pod: PodUid = 2,
-        /// Decides what happens while another pod or host has the next address. If true, the command
-        /// is refused. If false, this pod keeps the claim's present address.
+        /// Decides what happens while another pod or host has the next address. If true, the
+        /// command is refused. If false, this pod keeps the claim's present address.
         pub is_required: bool = 3,
     }
 }

@@ -99,8 +99,8 @@ pub(super) fn vswitches(ledger: &Ledger) -> impl Iterator<Item = Record> {
     ledger.vswitches().cloned().map(Record::VSwitch)
 }
 
-/// Returns a row of `copy` with its references changed to the IDs that `ledger` uses. Returns `None` if
-/// the row needs a vSwitch or pool that `ledger` lacks.
+/// Returns a row of `copy` with its references changed to the IDs that `ledger` uses. Returns
+/// `None` if the row needs a vSwitch or pool that `ledger` lacks.
 pub(super) fn translate(mut row: Record, copy: &Ledger, ledger: &Ledger) -> Option<Record> {
     let vswitch = |id: &VSwitchId| Some(ledger.vswitch_named(&copy.vswitch(*id)?.name)?.id);
     let node = |id: NodeId| Some(ledger.node_named(&copy.node(id)?.name)?.id);

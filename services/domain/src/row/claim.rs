@@ -158,8 +158,8 @@ stored! {
         /// with a key, and from cluster version 10 on. Generated pod names are not recorded,
         /// because they never recur.
         pub last_pod: Option<PodName> = 835 => (hash_last_pod),
-        /// The UID of the last pod that used the claim, from cluster version 13 on. It distinguishes
-        /// a new pod from a new sandbox of the same pod.
+        /// The UID of the last pod that used the claim, from cluster version 13 on. It
+        /// distinguishes a new pod from a new sandbox of the same pod.
         pub last_uid: Option<PodUid> = 836 => (hash_last_uid),
         /// True if the claim's owner has asked to delete it while a pod still used it. The claim
         /// ends with that pod. Needs cluster version 13.

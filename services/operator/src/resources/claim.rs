@@ -263,8 +263,8 @@ impl IpClaim {
         texts(former).chain(added).map(str::to_owned).collect()
     }
 
-    /// Replaces the existing claim, if a pod created it just before this object was applied. Returns
-    /// false if the claim is older.
+    /// Replaces the existing claim, if a pod created it just before this object was applied.
+    /// Returns false if the claim is older.
     async fn replace_young_claim(&self, at: &Target<'_>) -> Result<bool, Error> {
         let replacement = CreateClaimRequest {
             addresses: self.addresses.clone(),

@@ -78,8 +78,8 @@ async fn compare(apis: &Apis, berth: &Client) -> Result<CopyLedgerResponse, Task
     Ok(first.ok_or("the leader did not compare the copy")?)
 }
 
-/// Sends the generated IPClaims, and the copy if the ledger `is_behind` it. Returns when the servers
-/// have merged them.
+/// Sends the generated IPClaims, and the copy if the ledger `is_behind` it. Returns when the
+/// servers have merged them.
 pub(super) async fn send(apis: &Apis, berth: &Client, is_behind: bool) -> Result<(), TaskError> {
     // An administrator who wants an older state removes the current copy while the servers are
     // stopped, so read it only now that they have answered. `kubectl berth restore` keeps the

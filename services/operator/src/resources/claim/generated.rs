@@ -424,8 +424,8 @@ impl Generator<'_> {
     /// Undoes the deletion of a generated IPClaim that a user has created again. The servers create
     /// the claim again, unless its address has gone to another pod or claim.
     ///
-    /// The new claim has a new id, and a generated IPClaim's name depends on that id. So this object
-    /// is then replaced by one with another name.
+    /// The new claim has a new id, and a generated IPClaim's name depends on that id. So this
+    /// object is then replaced by one with another name.
     async fn restore(&mut self, key: &Key, object: &DynamicObject) -> Result<(), Trouble> {
         let request = CreateClaimRequest {
             change: Some(describe_change(object, "was created again")),

@@ -16,8 +16,8 @@ use berthd_replica::request::{self, Allocate};
 use std::collections::BTreeSet;
 
 impl AdmissionGate {
-    /// Proposes the command that an ADD needs for its claim. `Ok` means that the caller should retry
-    /// the ADD.
+    /// Proposes the command that an ADD needs for its claim. `Ok` means that the caller should
+    /// retry the ADD.
     pub(super) async fn change_claim(
         &self,
         command: Command,

@@ -152,8 +152,8 @@ impl Reader {
         }
     }
 
-    /// Makes [`Self::chain_at`] ask `chains` instead of the store. The simulator needs this, because
-    /// its histories are not on a disk.
+    /// Makes [`Self::chain_at`] ask `chains` instead of the store. The simulator needs this,
+    /// because its histories are not on a disk.
     #[cfg(feature = "planted")]
     pub fn with_chains(mut self, chains: Arc<dyn Chains>) -> Self {
         self.chains = Some(chains);

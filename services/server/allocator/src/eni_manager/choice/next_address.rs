@@ -78,8 +78,8 @@ impl NewPod<'_> {
         })
     }
 
-    /// Returns the command that starts to change the claim, if the pod's annotations ask for another
-    /// vSwitch or address than an earlier pod's did.
+    /// Returns the command that starts to change the claim, if the pod's annotations ask for
+    /// another vSwitch or address than an earlier pod's did.
     fn follow_annotations(&self) -> Option<Command> {
         let claim = self.claim;
         let asked = &self.add.pod_request.request.asked;
@@ -101,8 +101,8 @@ impl NewPod<'_> {
         if !may_change {
             return None;
         }
-        // The namespace may already hold the named address under a key. The pod uses that claim once
-        // its own one has ended.
+        // The namespace may already hold the named address under a key. The pod uses that claim
+        // once its own one has ended.
         let keyed = asked.key().map(|key| super::key::name(self.add, key));
         let keyed = keyed.and_then(|name| self.world.view.claim(&name));
         if keyed.is_some_and(|keyed| keyed.id != claim.id) && !addresses.is_empty() {

@@ -15,8 +15,8 @@ use berthd_replica::failure::Failure;
 /// Narrows the requested `ranges` to the addresses that a claim with this name had before, if the
 /// request allows those. Otherwise returns `ranges` unchanged.
 ///
-/// A command for a running pod keeps that pod's address instead. An IPClaim does not, because the pod
-/// may have started just while the object was being replaced.
+/// A command for a running pod keeps that pod's address instead. An IPClaim does not, because the
+/// pod may have started just while the object was being replaced.
 pub(super) async fn narrow(
     service: &AdminService,
     request: &v1::CreateClaimRequest,
@@ -31,7 +31,8 @@ pub(super) async fn narrow(
     let query = move |ledger: &Ledger| -> Result<_, Refusal> {
         let former = former_set(ledger, &claim, &pool::ids(ledger, &vswitches)?, &ranges);
         let running = find_adoptable_allocation(ledger, &claim);
-        // A claim with security groups needs another ENI, so it cannot take a running pod's address.
+        // A claim with security groups needs another ENI, so it cannot take a running pod's
+        // address.
         let is_usable = |set: &Vec<_>| {
             running
                 .iter()

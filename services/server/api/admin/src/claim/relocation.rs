@@ -139,8 +139,8 @@ impl Relocation {
             || self.pod_uid.iter().any(|uid| claim.was_last_used_by(uid))
     }
 
-    /// Completes `given` to one address of each IP family. A claim that returns to a vSwitch gets the
-    /// addresses that it had there.
+    /// Completes `given` to one address of each IP family. A claim that returns to a vSwitch gets
+    /// the addresses that it had there.
     fn choose(
         &self,
         ledger: &Ledger,
