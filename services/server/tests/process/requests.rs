@@ -169,7 +169,10 @@ async fn an_edit_is_reported() {
     for (edit, remedy) in [
         ((STATIC, " Keep"), "claim extend main/web/a --policy keep"),
         ((STATIC, "always"), "is not a release policy"),
-        ((ADDRESS, "10.0.3.77"), ": run `kubectl delete pod a -n web`"),
+        (
+            (ADDRESS, "10.0.3.77"),
+            ": run `kubectl delete pod a -n web`",
+        ),
         (("berth.io/claim", "vip"), "claim delete main/web/a"),
         (
             ("berth.io/vswitch", "Backup"),
