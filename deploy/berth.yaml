@@ -430,6 +430,7 @@ spec:
         - {"jsonPath":".status.state","name":"State","type":"string"}
         - {"jsonPath":".status.pod","name":"Pod","type":"string"}
         - {"jsonPath":".status.node","name":"Node","type":"string"}
+        - {"jsonPath":".status.nextAddresses[0]","name":"Next","type":"string"}
         - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
         - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
         - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
@@ -445,7 +446,8 @@ spec:
               properties:
                 addresses:
                   description: The address to claim, or a range to choose from; one per IP family.
-                    Defaults to the running pod's address, or any free one.
+                    Defaults to the running pod's address, or any free one. A change takes effect
+                    when a new pod starts.
                   items:
                     type: string
                   type: array
@@ -610,6 +612,15 @@ spec:
                         type: string
                       type: array
                   type: object
+                nextAddresses:
+                  description: The addresses that replace the claimed ones when a new pod starts.
+                    Absent if no change is pending.
+                  items:
+                    type: string
+                  type: array
+                nextVSwitch:
+                  description: The vSwitch that nextAddresses belong to.
+                  type: string
                 node:
                   description: The node of the pod that uses the address, or the node that announces
                     an egress address.
