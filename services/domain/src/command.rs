@@ -101,7 +101,7 @@ stored! {
         Recover(command: Recover) = 29 hashed 13,
         /// Reports the pods that run on a node, after a recovery.
         ConfirmNode(command: ConfirmNode) = 30 hashed 14,
-        /// Takes over a row from the operator's copy of the claims and settings, in a recovery.
+        /// During a recovery, merges one row from the operator's copy of the claims and settings.
         MergeCopy(command: MergeCopy) = 970 hashed 207,
         /// Starts a cloud job, which records a planned change to an ENI before any cloud API call
         /// is made.
@@ -151,7 +151,8 @@ stored! {
         /// Records that a boot ID belongs to a second machine that uses the same node name. Without
         /// this record, a later leader could mistake that machine for the rebooted node.
         RefuseBoot(command: RefuseBoot) = 591 hashed 191,
-        /// Records the IP address from which a boot calls, which tells a clone from a reboot.
+        /// Records the IP address from which one boot of a node calls the servers. The address
+        /// distinguishes a cloned machine from a rebooted one.
         NoteBoot(command: NoteBoot) = 1306 hashed 206,
         /// Drops the rows of free addresses, so that the ledger does not keep growing over time.
         Forget(command: Forget) = 592 hashed 192,

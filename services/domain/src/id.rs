@@ -338,8 +338,8 @@ name!(
     NodeUid, "node uid", 64, Text<38>, PLAIN, false
 );
 name!(
-    /// The UID of a Kubernetes Namespace. A namespace that is deleted and created again gets a new
-    /// UID.
+    /// The UID of a Kubernetes Namespace. A namespace that is deleted and created again gets
+    /// a new UID.
     NamespaceUid, "namespace uid", 64, Text<38>, PLAIN, false
 );
 name!(

@@ -1,5 +1,5 @@
-//! Plans how a recovering ledger takes over what Kubernetes knows: the operator's copy of the
-//! claims and settings, and the generated IPClaims that are newer than that copy.
+//! Plans how to merge the operator's data into a recovering ledger. That data is the operator's
+//! copy of the claims and settings, and the generated IPClaims that are newer than that copy.
 //!
 //! A running cluster changes only through its log, so the copy is merged row by row, with one
 //! [`MergeCopy`] command each. The caller runs through [`Stage::ALL`], and applies each stage's
@@ -21,7 +21,7 @@ use crate::{Ledger, invariant};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What the operator of one Kubernetes cluster knows about the ledger.
+/// The data that the operator of one Kubernetes cluster offers for a merge.
 #[derive(Clone, Debug)]
 pub struct Offer {
     pub cluster: ClusterName,
@@ -33,7 +33,7 @@ pub struct Offer {
     pub shown: Vec<ShownClaim>,
 }
 
-/// A claim as its generated IPClaim shows it.
+/// A claim, as described by the IPClaim that the operator generated for it.
 #[derive(Clone, Debug)]
 pub struct ShownClaim {
     pub id: ClaimId,
@@ -177,7 +177,8 @@ impl Planner<'_> {
     fn deleted_claims(self) -> impl Iterator<Item = Record> {
         let is_deleted = move |own: &&Arc<Claim>| match self.copy.claim_named(&own.name) {
             None => self.fork.is_untouched(own),
-            // A slot with its old addresses would keep its template from getting new ranges.
+            // Delete a slot's claim if the copy has other addresses for it. The old addresses would
+            // otherwise block the update of the template's ranges.
             Some(copied) => {
                 own.name.template().is_some()
                     && own.addresses != copied.addresses
@@ -235,7 +236,8 @@ impl Planner<'_> {
         })
     }
 
-    /// Returns the identities for which the copy has further revocations, with those added.
+    /// Returns each identity for which the copy has revocations that the ledger lacks. The returned
+    /// rows include those revocations.
     fn revocations(self) -> impl Iterator<Item = Record> {
         self.copy.identities().values().filter_map(move |copied| {
             let own = self.ledger.identities().get(&copied.name);

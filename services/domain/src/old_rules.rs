@@ -126,7 +126,7 @@ fn restore(world: &mut World) {
     }));
 }
 
-/// The sandbox of this ADD, as its node reports it after a restore.
+/// Returns the sandbox of this ADD, as its node reports it after a restore.
 fn running(add: Bind) -> Live {
     Live {
         key: (*add.key).clone(),

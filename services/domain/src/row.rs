@@ -168,8 +168,9 @@ stored! {
         /// recovery for which this node sent that report itself, identified by [`Recovery::began`].
         /// Recorded only for nodes in a pool.
         pub reported_in: Option<Revision> = 810 => (hash_reported),
-        /// The node's recent boots, and all that have allocations, each with the IP addresses from
-        /// which it has called. The last one has called most recently. Needs cluster version 13.
+        /// The node's recent boots, and any older boots that still have allocations. Each entry
+        /// lists the IP addresses from which that boot has called the servers. The last entry is
+        /// the most recent caller. Needs cluster version 13.
         pub boots: Vec<BootAddresses> = 1300 => (hash_boots),
     }
 }

@@ -205,7 +205,8 @@ impl<'a, 'b> ReportProcessor<'a, 'b> {
                 .addresses
                 .iter()
                 .any(|at| self.pending_states.contains_key(at));
-            // The report says nothing about the pods of a machine that had the node's name before.
+            // Keep the pods of another machine that had the node's name before. The reporting
+            // machine cannot see them, so its report does not show that they have ended.
             let is_elsewhere = context.ledger.is_displaced(bound);
             if is_replaced || is_elsewhere || self.reported_keys.contains(&*bound.key) {
                 continue;

@@ -1,8 +1,7 @@
-//! Keeps the earmarks in line with every command's changes, and refuses a command that would take
-//! an address from the claim that waits for it.
+//! Updates the earmarks to match each command's changes, and refuses a command that would take an
+//! address from the claim that waits for it.
 //!
-//! This works on the resulting changes rather than in each command, so that no command can bypass
-//! it.
+//! This module inspects the changes that a command produces, so that no command can bypass it.
 
 use super::{Context, Decided, Decision, given, is_shared_eni_primary, tenants};
 use crate::command::{AwaitAddress, Command};
@@ -19,7 +18,7 @@ use std::sync::Arc;
 /// forgotten first. This covers 15,000 dual-stack claims that are all deleted at once.
 pub const FORMER_ADDRESSES_MAX: usize = 32_768;
 
-/// The earmarks that one command changes, as they will be afterwards.
+/// Collects the new values of the earmarks that one command changes.
 struct Edits<'a> {
     ledger: &'a Ledger,
     rows: BTreeMap<IpAddr, Earmark>,
@@ -103,7 +102,7 @@ pub(super) fn await_address(context: &Context, command: &AwaitAddress) -> Decide
     })
 }
 
-/// Appends the changes of earmarks that follow from a command's other changes.
+/// Appends to `changes` the earmark changes that follow from the command's other changes.
 pub(super) fn update(
     context: &Context,
     command: &Command,
@@ -117,7 +116,8 @@ pub(super) fn update(
         Change::Claim { before, after, .. } => Some((before.as_deref(), after.as_deref())),
         _ => None,
     });
-    // Handle what claims give up first, because one command can pass an address to another claim.
+    // Handle the addresses that claims lose before those that they gain, because one command can
+    // pass an address from one claim to another.
     for (before, after) in claims.clone() {
         if let Some(before) = before {
             give_up(context, command, &mut edits, before, after);
@@ -138,8 +138,9 @@ pub(super) fn update(
     Ok(())
 }
 
-/// Returns true if the command deletes or moves a claim on request, which can be an accident. A
-/// release policy is no accident, and neither is a deletion that overrides a running pod.
+/// Returns true if the ledger should remember the addresses that claims lose through this command.
+/// That applies to requested deletions and moves, because a request can be a mistake. It does not
+/// apply to a deletion by a release policy, or to one that overrides a running pod.
 fn is_reversible(command: &Command) -> bool {
     match command {
         Command::DeleteClaim(delete) => !delete.policy_fired && !delete.override_holder,
@@ -153,8 +154,9 @@ fn is_reversible(command: &Command) -> bool {
     }
 }
 
-/// Returns true if the command's addresses were chosen, so that the leader can choose others. The
-/// remaining commands record what a pod or the cloud already has, and are never refused here.
+/// Returns true if the command assigns addresses that are not in use yet, so that it is safe to
+/// refuse. The other commands record addresses that a pod or the cloud already has, and an earmark
+/// never blocks those.
 fn is_choice(command: &Command) -> bool {
     match command {
         Command::BindLent(lent) => lent.given_wall_ms.is_none(),
@@ -236,8 +238,10 @@ fn acquire(
     Ok(())
 }
 
-/// Handles an earmarked address that goes to a node, an ordinary pod or another host, or that its
-/// vSwitch no longer has.
+/// Updates the earmarks for one change of an address or vSwitch. The former claim is forgotten
+/// when a node, an ordinary pod or a host outside Berth takes the address. The whole earmark is
+/// removed when the vSwitch no longer has the address. Fails if the command chose an address that
+/// a claim waits for.
 fn follow_address_or_vswitch(
     command: &Command,
     edits: &mut Edits,

@@ -42,7 +42,8 @@ fn extend_ttl(context: &Context, claim: &mut Claim, for_ms: u64) -> Result<(), R
             "only a claim with a TTL can be extended, and this one has another release policy";
         return Err(invalid("for_ms", reason));
     }
-    // A claim that has had a pod lacks an expiry time only while a pod template names it.
+    // If a claim has had a pod but has no expiry time, its TTL was stopped because a pod or a pod
+    // template names the claim. The extension then sets an expiry time.
     let is_stopped = context.ledger.version() >= V13 && claim.had_a_holder();
     match &mut claim.state {
         ClaimState::Bound { .. } => {

@@ -58,7 +58,8 @@ fn remove(mut draft: Draft, row: &Record) -> Result<Vec<Change>, Refusal> {
 
 fn finish(before: &Arc<Recovery>, cluster: &ClusterName, copied: Option<Revision>) -> Vec<Change> {
     let mut after = (**before).clone();
-    // The ledger may have run past the copy's revision on another branch of history.
+    // The ledger may have passed the copy's revision on its own branch of history, so record the
+    // higher of the two revisions.
     let copied = copied.map(|revision| revision.max(before.follows));
     after.copied = after.copied.max(copied);
     if !after.offered_by.contains(cluster) {

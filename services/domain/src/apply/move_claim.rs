@@ -37,8 +37,8 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     replace_addresses(context, claim, vswitch, &command.addresses, 0)
 }
 
-/// Gives a claim without a sandbox these addresses, and releases its old ones. That also cancels
-/// the claim's next address. `first_add_wall_ms` is the new value of the claim's field.
+/// Replaces the addresses of a claim that no sandbox uses, and releases the old ones. This also
+/// cancels the claim's next address. `first_add_wall_ms` is stored in [`Claim::first_add_wall_ms`].
 pub(super) fn replace_addresses(
     context: &Context,
     claim: &Arc<Claim>,

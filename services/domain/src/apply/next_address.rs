@@ -93,7 +93,9 @@ pub(super) fn take(context: &Context, command: &TakeNextAddress) -> Decided {
     let Some(next) = claim.next.as_ref().filter(|_| is_new_pod) else {
         return Ok(Decision::nothing(Outcome::Done));
     };
-    // A cooling address is worth waiting for. One that another pod or host has may never be free.
+    // The new pod waits for a cooling address, because that is free soon. An address that
+    // another pod, claim or host has may never become free, so the pod may keep the claim's
+    // present address instead.
     let is_occupied = |address: &IpAddr| {
         let phase = context.ledger.phase(*address);
         matches!(phase, Phase::Bound | Phase::Held | Phase::Foreign)

@@ -8,7 +8,7 @@ use crate::outcome::Outcome;
 use crate::row::{BOOT_ADDRESSES_MAX, BootAddresses, Change, Node};
 use std::sync::Arc;
 
-/// How many of the most recent callers stay in a node's row although they have no allocations.
+/// The number of most recently seen boots that stay in a node's row even without allocations.
 const RECENT_BOOTS: usize = 4;
 
 pub(super) fn decide(context: &Context, command: &NoteBoot) -> Decided {
@@ -46,7 +46,7 @@ pub(super) fn decide(context: &Context, command: &NoteBoot) -> Decided {
     })
 }
 
-/// Returns true if the boot has allocations, or the node's last session.
+/// Returns true if the boot has allocations, or if the node's last session belongs to it.
 fn is_in_use(context: &Context, node: &Node, boot: &BootId) -> bool {
     let session = context.ledger.last_session(node.id);
     let mut allocations = context.ledger.node_allocations(node.id);

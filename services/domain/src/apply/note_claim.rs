@@ -49,8 +49,9 @@ pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
     decision
 }
 
-/// Stops the claim's TTL if the claim is named, and otherwise starts a stopped TTL. A deadline that
-/// an administrator has moved beyond the TTL stays.
+/// Stops the claim's TTL if a pod or a pod template names the claim (`is_named`), and otherwise
+/// restarts a stopped TTL. If an administrator has extended the deadline beyond the TTL, that
+/// deadline is kept.
 fn set_deadline(context: &Context, claim: &mut Claim, is_named: bool) {
     if let Policy::Ttl { ttl_ms } = claim.policy
         && let ClaimState::Held { release_at_ms, .. } = &mut claim.state

@@ -185,8 +185,9 @@ pub(super) fn is_fenced_by_expiry(context: &Context, holder: &Allocation) -> boo
         .is_some_and(|(session, vswitch)| session.proves_fenced(holder.generation, claim, vswitch))
 }
 
-/// Returns true if the allocation's sandbox may still run, although `boot` now calls under its
-/// node's name. The two boots have different IP addresses, so one may be a clone of the other.
+/// Returns true if the allocation's sandbox may still be running, although another boot (`boot`)
+/// now uses the node's name. That is the case if the two boots have different IP addresses, because
+/// one machine may then be a clone of the other.
 pub(super) fn may_run_beside(context: &Context, row: &Allocation, boot: &BootId) -> bool {
     row.boot != *boot
         && context

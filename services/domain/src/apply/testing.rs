@@ -151,7 +151,7 @@ impl World {
         Self::at(newest())
     }
 
-    /// A world of a cluster that was founded at this version, for the test of an old rule.
+    /// Creates a world whose cluster was founded at this version. Use it to test an old rule.
     pub(crate) fn at(version: ClusterVersion) -> Self {
         let mut world = Self {
             ledger: Ledger::new(name("test", ClusterId::new)),

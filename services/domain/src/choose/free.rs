@@ -34,7 +34,7 @@ enum Effort {
     Free,
     Warm,
     Lent,
-    /// A deleted claim had the address, and would get it back if it were created again.
+    /// A deleted claim had the address, and gets it back if that claim is created again.
     Remembered,
 }
 
@@ -61,8 +61,8 @@ pub fn free_sets(
 /// Two more kinds of addresses in the ranges then count as available, because the leader can take
 /// them back:
 /// - pre-allocated addresses, and
-/// - those in `own_cooling`, which the same claims released recently or which are earmarked for
-///   them.
+/// - those in `own_cooling`, which are addresses that the same claims released recently, or that
+///   are earmarked for those claims.
 ///
 /// An address that another claim waits for is never chosen, and one that a deleted claim had is
 /// chosen last.

@@ -44,7 +44,7 @@ pub struct Barred<'a> {
     pub enis: &'a [EniId],
     /// These addresses are not chosen.
     pub addresses: &'a [IpAddr],
-    /// No address with one of these earmarks is chosen.
+    /// Addresses that have one of these earmarks are not chosen.
     pub earmarks: Option<&'a Earmarks>,
 }
 

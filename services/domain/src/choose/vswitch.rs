@@ -145,8 +145,8 @@ impl VSwitchPool {
         sets
     }
 
-    /// Like `take_within` for one set, but also uses addresses that are remembered for a deleted
-    /// claim. Call this only if the vSwitch has nothing else to give.
+    /// Takes one address set like `take_within`, but may also use addresses that are remembered for
+    /// a deleted claim. Call this only if the vSwitch has no other free addresses.
     pub fn take_remembered(
         &mut self,
         families: Families,
@@ -223,8 +223,8 @@ impl VSwitchPool {
         }
     }
 
-    /// Returns the number of free addresses that are neither earmarked nor set aside for a pending
-    /// command.
+    /// Returns the number of free addresses that are neither earmarked nor set aside for
+    /// a pending command.
     pub fn available(&self, family: Family) -> u128 {
         let counts = self.counts();
         let free = counts.family(family).map_or(0, |counts| counts.free);

@@ -119,8 +119,8 @@ stored! {
         /// The release policy that the pod requests in Kubernetes. It replaces a default that a
         /// recovery assumed.
         Policy(policy: Policy = 1) = 3 hashed 3,
-        /// Whether a pod or a pod template names the claim's key or address. True stops the
-        /// claim's TTL. False starts a stopped TTL anew, and deletes a provisional claim.
+        /// Records whether a pod or a pod template names the claim's key or address. True stops the
+        /// claim's TTL. False restarts a stopped TTL, or deletes the claim if it is provisional.
         IsNamed(is_named: bool = 1) = 1300 hashed 130,
         /// Deletes the claim, because a Kubernetes object replaces it. This has no effect if the
         /// claim's generation has changed. A pod that uses the claim keeps the addresses as dynamic

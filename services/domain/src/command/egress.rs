@@ -78,8 +78,9 @@ stored! {
         /// Records the UID of the namespace in which the claim is declared, and ends a suspension.
         /// `None` means that the namespace is not known yet.
         SetNamespace(uid: Option<NamespaceUid> = 1) = 12 hashed 12,
-        /// Stops the claim from selecting pods, because the namespace with this UID was deleted.
-        /// It has no effect if the claim has meanwhile been declared in another namespace.
+        /// Stops the claim from selecting pods, because the namespace with this UID was
+        /// deleted. This has no effect if the claim has meanwhile been declared in a namespace
+        /// with another UID.
         Suspend(uid: NamespaceUid = 1) = 13 hashed 13,
     }
 }

@@ -1,5 +1,5 @@
-//! The command with which a recovery takes over rows from the copy of the claims and settings that
-//! the operator keeps in Kubernetes. [`crate::merge`] chooses the rows.
+//! The command that merges rows into a recovering ledger. The rows come from the copy of the claims
+//! and settings that the operator keeps in Kubernetes, and [`crate::merge`] chooses them.
 
 use crate::id::{ClusterName, Revision};
 use crate::row::Record;
@@ -17,14 +17,14 @@ stored! {
             /// The last revision that the ledger and the copy have in common.
             shared: Revision = 2,
         } = 1 hashed 1,
-        /// Deletes a claim or setting that was deleted in the lost time.
+        /// Deletes a claim or setting whose deletion the ledger has lost.
         Remove {
             /// The ledger's own row.
             row: Record = 1,
             /// The last revision that the ledger and the copy have in common.
             shared: Revision = 2,
         } = 2 hashed 2,
-        /// Records that the recovery has all that one operator knows.
+        /// Records that the merge of one operator's copy and generated IPClaims is complete.
         Finish {
             /// The operator's Kubernetes cluster.
             cluster: ClusterName = 1,

@@ -1,4 +1,4 @@
-//! Commands that promise an address to a claim before the claim can have it.
+//! Commands that reserve an address for a claim that cannot use the address yet.
 
 use crate::id::{ClaimId, ClaimName, PodUid};
 use crate::row::NextAddress;
@@ -11,15 +11,15 @@ stored! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNextAddress {
         pub claim: ClaimId = 1,
-        /// The next address, or `None` to cancel it. A pod with a dynamic address may still have
-        /// it.
+        /// The next address, or `None` to cancel the pending one. Another pod may still be using
+        /// the address as a dynamic one.
         pub next: Option<NextAddress> = 2,
     }
 }
 
 stored! {
-    /// Changes a claim to its next address, because a new pod is about to start. Does nothing if a
-    /// sandbox uses the claim, or if this pod has had the present address.
+    /// Moves a claim to its next address, because a new pod is about to start. Does nothing if a
+    /// sandbox uses the claim, or if this same pod was the claim's last user.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TakeNextAddress {
         pub claim: ClaimId = 1,

@@ -62,8 +62,8 @@ stored! {
 }
 
 stored! {
-    /// Records that a boot of a node has called from this IP address, and makes it the node's most
-    /// recent caller. Changes nothing if both are already recorded.
+    /// Records that one boot of a node has called the servers from this IP address, and marks that
+    /// boot as the node's most recent caller. Changes nothing if both are already recorded.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NoteBoot {
         pub node: NodeId = 1,

@@ -39,8 +39,8 @@ pub(super) fn stray_addresses_are_withheld(ledger: &Ledger) -> Result<(), Violat
 }
 
 /// Checks that a command assigned no address while a recovery was open (invariant A2). The recovery
-/// itself, the nodes' reports and the operator's copy are exempt. `before` is the ledger before the
-/// command.
+/// itself, the nodes' reports and the operator's copy are exempt. `before` is the ledger as it was
+/// before the command.
 pub fn nothing_assigned_during_recovery(
     before: &Ledger,
     group: &EventGroup,

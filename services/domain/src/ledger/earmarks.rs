@@ -56,8 +56,9 @@ impl Earmarks {
             .filter_map(|(at, ())| self.rows.get(&at))
     }
 
-    /// Returns the vSwitch and the addresses that a claim with this name had last, with IPv4 first.
-    /// It considers only the addresses that nobody else has taken, and for which `fits` is true.
+    /// Returns the vSwitch and the addresses that a claim with this name had last, with IPv4
+    /// first. Only addresses that are still earmarked for that name count, and only if
+    /// `fits` accepts them.
     pub fn former_addresses(
         &self,
         name: &ClaimName,

@@ -70,8 +70,8 @@ impl Ledger {
             .is_some_and(|node| node.is_displaced(&row.boot, session))
     }
 
-    /// Returns the node's allocations for which [`Self::is_displaced`] is true. It reads no
-    /// allocation unless the node has a displaced boot.
+    /// Returns the node's allocations for which [`Self::is_displaced`] is true. The allocations are
+    /// scanned only if the node has a displaced boot.
     pub fn displaced_allocations(&self, node: NodeId) -> impl Iterator<Item = &Arc<Allocation>> {
         let session = self.last_session(node).map(|session| &**session);
         let displaced = self.node(node).filter(|row| {

@@ -1,5 +1,6 @@
-//! Finds the point at which a ledger's history left the branch that the operator has seen, and what
-//! the ledger has changed since. A reverted ledger keeps serving until somebody notices the revert.
+//! Finds the revision at which a reverted ledger's history diverged from the history that the
+//! operator has seen, and collects the ledger's changes since then. Such changes exist because a
+//! reverted ledger keeps serving until the revert is detected.
 
 use super::Offer;
 use super::rows::RowName;
@@ -10,11 +11,12 @@ use crate::row::{Change, Claim, Record, VSwitch};
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
-/// Where the two branches of history part. Create it with [`Fork::new`], and pass the ledger's
-/// events to [`Fork::visit`].
+/// The point at which the two branches of history diverge. Create it with [`Fork::new`], and pass
+/// the ledger's events to [`Fork::visit`], newest first.
 #[derive(Clone, Debug)]
 pub struct Fork {
-    /// No later event can be on the operator's branch.
+    /// The highest revision that can be on the operator's branch. `last_wall_ms` is
+    /// the latest time.
     last_revision: Revision,
     last_wall_ms: u64,
     /// The revisions that a recovery on the operator's branch has skipped.
@@ -22,11 +24,11 @@ pub struct Fork {
     /// The last revision that both branches have. It stays 0 if the history does not reach back
     /// that far, and no claim then counts as deleted.
     pub(super) shared: Revision,
-    /// The nodes and settings that the ledger has created, changed or deleted since.
+    /// The nodes and settings that the ledger has created, changed or deleted since the fork.
     changed: BTreeSet<RowName>,
-    /// The claims whose settings the ledger has changed since.
+    /// The claims whose settings the ledger has changed since the fork.
     edited_claims: BTreeSet<ClaimId>,
-    /// The claims that the ledger has moved or transferred since.
+    /// The claims that the ledger has moved or transferred since the fork.
     moved_claims: BTreeSet<ClaimId>,
 }
 
@@ -57,11 +59,11 @@ impl Fork {
         fork
     }
 
-    /// Takes the ledger's next older event. Returns `Break` at the last event that both branches
-    /// have.
+    /// Processes one event of the ledger, going from newest to oldest. Returns `Break` at the last
+    /// event that both branches have.
     ///
-    /// The other branch's hashes are lost, so the time decides: all events after a revert are later
-    /// than everything that the operator had seen before it.
+    /// The hashes of the operator's branch are lost, so this compares times instead. Every event
+    /// after a revert is later than all the events that the operator saw before the revert.
     pub fn visit(&mut self, group: &EventGroup) -> ControlFlow<()> {
         if group.revision <= self.last_revision
             && group.wall_time_ms <= self.last_wall_ms
@@ -109,9 +111,9 @@ impl Fork {
         RowName::of(row).is_some_and(|name| self.changed.contains(&name))
     }
 
-    /// Returns true if the ledger has a later statement about this claim of the copy. A claim that
-    /// the ledger has created since the fork is no such statement, because it may only replace the
-    /// lost one.
+    /// Returns true if the ledger has moved, transferred or edited this claim since the fork, so
+    /// that the ledger's version wins over the copy's. A claim that was created since the fork
+    /// never wins, because it may have been created only to replace the lost one.
     pub(super) fn overrides(&self, ledger: &Ledger, copied: &Claim) -> bool {
         let own = ledger.claim(copied.id);
         own.filter(|own| own.id.revision() <= self.shared)

@@ -83,8 +83,8 @@ pub(crate) fn find(ledger: &Ledger, row: &Record) -> Option<Record> {
     })
 }
 
-/// Returns the settings, without the vSwitches that they refer to. Identities are left out too,
-/// because a merge only adds revocations.
+/// Returns the ledger's settings, except for vSwitches, which have their own stage. Identities are
+/// left out too, because a merge only adds revocations to them.
 pub(super) fn settings(ledger: &Ledger) -> impl Iterator<Item = Record> {
     let acknowledgements = ledger.acknowledgements().values().cloned();
     (ledger.node_pools().cloned().map(Record::NodePool))

@@ -1,4 +1,4 @@
-//! A ledger is reverted, and merges the copy of its lost branch.
+//! Tests in which a ledger is reverted, and then merges the operator's copy of the lost changes.
 
 use super::*;
 use crate::address::AddressRange;
@@ -111,7 +111,7 @@ fn merge(world: &mut World, offer: &Offer) {
     }
 }
 
-/// The first node reports these pods, and the recovery ends.
+/// Reports these pods for the first node, and ends the recovery.
 fn close(world: &mut World, live: Vec<Live>) {
     let mut live = Some(live);
     let nodes = Vec::from_iter(world.ledger.nodes().map(|node| node.id));
@@ -131,8 +131,8 @@ fn claims(world: &World) -> Vec<String> {
     all
 }
 
-/// Promise: a merge brings back all that was created, changed or deleted in the lost time, and a
-/// repeat changes nothing. Control: a recovery without the copy lacks it.
+/// Promise: a merge restores every creation, change and deletion that the ledger lost, and a second
+/// merge changes nothing. Control: a recovery without the copy lacks those changes.
 #[test]
 fn the_lost_time_comes_back() {
     let mut base = snapshot();
@@ -151,7 +151,8 @@ fn the_lost_time_comes_back() {
     }));
     lost.vswitch(create_vswitch("new", subnet("10.0.2.0/23", None), None));
     lost.node(register_node("worker-3", "i-3"));
-    // Without its pods and warm addresses, the lost ledger can use their addresses otherwise.
+    // Drop the lost ledger's pods and warm addresses, so that it can use their addresses
+    // for other purposes.
     lost.ledger = Ledger::from_copy(lost.ledger.copy()).expect("a copy");
     let first = ip("10.0.0.99");
     lost.done(Command::SetVSwitch(SetVSwitch {
@@ -183,8 +184,9 @@ fn the_lost_time_comes_back() {
     assert_eq!(reverted.ledger.revision(), ledger.revision());
 }
 
-/// Promise: what a reverted ledger has declared before the merge stays, even if it has run past the
-/// copy and used the same IDs. Only a claim that replaces a lost one gives way.
+/// Promise: the changes that a reverted ledger made before the merge are kept, even if the
+/// ledger has passed the copy's revision and reused its IDs. Only a claim that replaced a lost
+/// one is deleted.
 #[test]
 fn the_later_branch_stays() {
     let mut base = snapshot();
@@ -226,7 +228,8 @@ fn a_claim_waits_for_a_running_pod() {
     reverted.bind(reverted.add_static("c3", "10.0.0.5"));
 }
 
-/// Promise: a claim that was made for a running pod in the lost time gets that pod back.
+/// Promise: if a lost claim was created for a running pod, the merge binds the claim to
+/// that pod again.
 #[test]
 fn a_claim_finds_its_own_pod() {
     let mut base = snapshot();

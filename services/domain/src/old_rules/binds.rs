@@ -58,7 +58,8 @@ fn a_claim_follows_its_network_to_another_interface() {
     });
 }
 
-/// Promise: from version 7 on, any secondary interface of the pod may create that claim.
+/// Promise: from version 7 on, any secondary interface of the pod may create
+/// the claim `web-0@net1`.
 #[test]
 fn a_claim_is_created_under_another_interfaces_name() {
     changed_in(V7, [false, true], |version| {
@@ -89,7 +90,8 @@ fn a_claim_records_its_network() {
     });
 }
 
-/// Promise: from version 6 on, another boot ID is no proof that a holder without one is gone.
+/// Promise: from version 6 on, a new boot ID does not prove that a pod is gone if the pod's
+/// allocation has no boot ID.
 #[test]
 fn a_holder_without_a_boot_id_is_not_replaced() {
     changed_in(V6, [true, false], |version| {
@@ -121,7 +123,8 @@ fn an_earlier_boots_session_counts() {
     });
 }
 
-/// Promise: from version 5 on, an ADD takes over what was bound ahead under another network name.
+/// Promise: from version 5 on, an ADD takes over an allocation that was made in advance under
+/// another network name.
 #[test]
 fn what_was_bound_ahead_is_found_under_another_network() {
     changed_in(V5, [false, true], |version| {
@@ -136,7 +139,8 @@ fn what_was_bound_ahead_is_found_under_another_network() {
     });
 }
 
-/// Promise: from version 4 on, an address that is used outside Berth does not keep its vSwitch.
+/// Promise: from version 4 on, an address that is used outside Berth does not block the deletion
+/// of its vSwitch.
 #[test]
 fn a_foreign_address_goes_with_its_vswitch() {
     changed_in(V4, [false, true], |version| {
@@ -146,7 +150,8 @@ fn a_foreign_address_goes_with_its_vswitch() {
     });
 }
 
-/// Promise: from version 7 on, such an address can be taken back, if its vSwitch has no cloud ID.
+/// Promise: from version 7 on, an address that is used outside Berth can be taken back, if its
+/// vSwitch has no cloud ID.
 #[test]
 fn a_withheld_address_is_reclaimed() {
     changed_in(V7, [false, true], |version| {

@@ -4,7 +4,7 @@ use super::*;
 
 const ADDRESS: &str = "10.0.0.9";
 
-/// A world in which the ADD of pod-a has created a claim in this way.
+/// Returns a world in which the ADD of pod-a has created the claim that `claim` describes.
 fn created_by_add(version: ClusterVersion, claim: BindClaim) -> World {
     let mut world = World::at(version);
     world.bind(Bind {
@@ -252,7 +252,8 @@ fn an_adopted_source_may_have_another_network_name() {
     });
 }
 
-/// Promise: from version 7 on, another boot ID is no proof that a standby without one is gone.
+/// Promise: from version 7 on, a new boot ID does not prove that a standby sandbox is gone if that
+/// sandbox has no boot ID.
 #[test]
 fn a_standby_without_a_boot_id_is_not_replaced() {
     changed_in(V7, [true, false], |version| {

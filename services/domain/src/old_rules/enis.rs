@@ -270,7 +270,8 @@ fn a_deletion_does_not_wait_for_a_doubt() {
     });
 }
 
-/// Promise: from version 10 on, neither does an update of the ENI from the cloud.
+/// Promise: from version 10 on, an update of an ENI from the cloud does not wait for a job that
+/// is in doubt.
 #[test]
 fn an_update_from_the_cloud_does_not_wait_for_a_doubt() {
     changed_in(V10, [false, true], |version| {
@@ -293,8 +294,8 @@ fn an_update_from_the_cloud_does_not_wait_for_a_doubt() {
     });
 }
 
-/// Promise: from version 10 on, a detached member does not keep a detached trunk from being
-/// deleted.
+/// Promise: from version 10 on, a detached member does not keep a detached trunk
+/// from being deleted.
 #[test]
 fn a_detached_trunk_has_no_members() {
     changed_in(V10, [false, true], |version| {

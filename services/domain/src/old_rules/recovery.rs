@@ -94,8 +94,8 @@ fn a_foreign_address_goes_to_its_reported_pod() {
     });
 }
 
-/// Promise: from version 7 on, such an address is quarantined if its pod is a stray, and the stray
-/// has its own generation.
+/// Promise: from version 7 on, an address that counted as used outside Berth is quarantined if a
+/// stray has it. The stray has its own generation.
 #[test]
 fn a_stray_quarantines_a_foreign_address() {
     changed_in(V7, [(false, false), (true, true)], |version| {
@@ -200,7 +200,7 @@ fn a_node_records_its_report() {
     });
 }
 
-/// Promise: from version 10 on, a pod's start on an ENI is no take-over.
+/// Promise: from version 10 on, starting a pod on an ENI does not count as a take-over.
 #[test]
 fn a_take_over_needs_a_command() {
     changed_in(V10, [true, false], |version| {

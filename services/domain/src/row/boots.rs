@@ -53,8 +53,9 @@ impl Node {
             || current.is_some_and(|current| self.may_run_side_by_side(boot, current))
     }
 
-    /// Returns true if `boot` may still have allocations, although the node's `session` belongs to
-    /// a later boot. That session's agent never saw those pods, so it proves nothing about them.
+    /// Returns true if a later boot has taken over the node's `session` from `boot`, and `boot` has
+    /// a recorded IP address. Any allocations that `boot` still has may be on another machine. The
+    /// session's agent never saw their pods, so its reports prove nothing about them.
     pub fn has_lost_session(&self, boot: &BootId, session: &Session) -> bool {
         session.has_ended(boot) && !self.addresses_of_boot(boot).is_empty()
     }

@@ -192,7 +192,7 @@ kinds! {
     /// An administrator's acknowledgement of a problem that `berthctl check` reports.
     Acknowledgement(Arc<Acknowledgement>) by { finding: FindingId = 1 } 2 3,
         changed 560 hashed 56, recorded 560 hashed 56;
-    /// Who reports the state of a Kubernetes cluster.
+    /// The record of which program reports a Kubernetes cluster's state.
     Reporter(Arc<Reporter>) by { cluster: ClusterName = 1 } 2 3,
         changed 570 hashed 57, recorded 570 hashed 57;
     /// A BGP router to which nodes announce addresses.

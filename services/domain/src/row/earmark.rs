@@ -1,4 +1,4 @@
-//! Earmarks. An earmark ties an address to the name of a claim that does not have it now.
+//! Earmarks. An earmark links an address to a claim that used to have it, or that waits for it.
 
 use super::Policy;
 use crate::id::{ClaimId, ClaimName, Revision, SecurityGroup, VSwitchId};
@@ -14,16 +14,17 @@ stored! {
         pub address: IpAddr = 1,
         pub vswitch: VSwitchId = 2,
         /// The claim that lost the address when it was deleted or moved. A new claim with that name
-        /// gets the address back. Others get it only if they name it, or if nothing else is free.
+        /// gets the address back. Other pods and claims get the address only if they request it, or
+        /// if no other address is free.
         pub former: Option<FormerClaim> = 3,
-        /// The claim that is to get the address. No other pod or claim can take the address, except
+        /// The claim that waits for the address. No other pod or claim can take the address, except
         /// the former claim.
         pub awaited_by: Option<ClaimName> = 4,
     }
 }
 
 stored! {
-    /// A claim that no longer has an address, because it was deleted or moved. The row has
+    /// Describes a claim that lost an address because the claim was deleted or moved. This includes
     /// the settings that are needed to create the claim again.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct FormerClaim {
@@ -49,7 +50,7 @@ stored! {
 }
 
 stored! {
-    /// What has requested a claim's next address.
+    /// The origin of the request for a claim's next address.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum MoveSource {
         /// An administrator's command.
@@ -69,7 +70,7 @@ impl NextAddress {
 }
 
 impl Earmark {
-    /// Returns true if the earmark is for the claim with this name, in either role.
+    /// Returns true if the claim with this name waits for the address, or is its former claim.
     pub fn is_for(&self, name: &ClaimName) -> bool {
         self.awaited_by.as_ref() == Some(name) || self.is_former(name)
     }

@@ -12,7 +12,8 @@ stored! {
         pub cluster: ClusterName = 1,
         pub kind: ReporterKind = 2,
         /// The namespaces of the admission webhooks that must answer before Kubernetes creates a
-        /// pod for the operator, sorted by name. Their pods must be able to start without it.
+        /// pod for the operator, sorted by name. Pods in these namespaces must be able to start
+        /// while the operator is down.
         pub needed_namespaces: Vec<Namespace> = 3,
     }
 }
@@ -20,7 +21,7 @@ stored! {
 /// The kind of program that reports a Kubernetes cluster's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReporterKind {
-    /// Another program than the operator, such as `berthctl facts report`. The servers expect its
+    /// A program other than the operator, such as `berthctl facts report`. The servers expect its
     /// reports until it closes its stream cleanly.
     Manual,
     /// `berth-operator`. The servers expect its reports until an administrator dismisses it.

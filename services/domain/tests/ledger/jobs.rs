@@ -70,7 +70,8 @@ fn a_kept_eni_is_put_back() {
     assert!(world.seen.contains("a kept ENI is put back"));
 }
 
-/// Promise: a trunk that a claim kept is deleted after that claim, although a late attach has put it on a machine.
+/// Promise: a trunk that a claim kept is deleted after that claim, although a late attach has put
+/// it on a machine.
 #[test]
 fn a_kept_trunk_goes_with_its_claim() {
     let mut world = with_kept_trunk();

@@ -1,6 +1,8 @@
 //! The ledger beside a naive model under random commands: every answer, every row, all rules after every command;
-//! at the end the history, the snapshot and a second replica give the same state. The ledger runs at the newest cluster
-//! version, so the model must learn every changed rule of the commands that `generated.rs` makes.
+//! at the end the history, the snapshot and a second replica give the same state.
+//!
+//! The ledger runs at the newest cluster version. So if you change the rule for a command that
+//! `generated.rs` makes, change the model too.
 
 mod claims;
 mod compare;
@@ -261,7 +263,7 @@ fn nodes_of_claim(change: &Change) -> (Option<NodeId>, Option<NodeId>) {
     }
 }
 
-/// Names the step with which the ledger has brought a stray closer to its end.
+/// Returns a name for the step that the ledger has taken to resolve a stray.
 fn stray_step(step: &EventGroup) -> &'static str {
     let has = |is_it: fn(&Change) -> bool| step.changes.iter().any(is_it);
     if has(|change| matches!(change, Change::Allocation { after: Some(_), .. })) {

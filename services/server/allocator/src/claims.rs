@@ -54,15 +54,16 @@ pub(crate) struct Sweep {
     vacant_after: ClaimId,
     bound_after: ClaimId,
     expiry: Expiry,
-    /// True if the last step found more claims to save from expiry than one step handles.
+    /// True if the last step reached its limit while it checked the claims that are
+    /// about to expire.
     is_behind: bool,
 }
 
 impl Sweep {
     /// Checks the next page of claims, and returns the changes that are due for them.
     pub fn advance(&mut self, inputs: &Inputs<'_>) -> Vec<Due> {
-        // Check the claims that are about to expire in every step. Their page may come too late,
-        // for example after the server's machine was suspended.
+        // In every step, check the claims that are about to expire. The paged sweep below may reach
+        // them too late, for example after the server's machine was suspended.
         let soon_ms = inputs.ledger_ms + SOON_MS;
         let mut due = Vec::from_iter(
             inputs
@@ -90,8 +91,8 @@ impl Sweep {
         due
     }
 
-    /// Returns true if some claims that are about to expire have not been checked. The ledger must
-    /// not be told to expire anything until they have.
+    /// Returns true if some claims that are about to expire have not been checked yet. The caller
+    /// must not propose `Expire` while this is true.
     pub fn is_behind(&self) -> bool {
         self.is_behind
     }

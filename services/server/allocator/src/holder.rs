@@ -184,8 +184,8 @@ impl<'a> Judge<'a> {
     /// Decides whether the pod that holds an allocation is gone. This covers dynamic addresses, and
     /// static ones with any kind of claim and fencing.
     pub(crate) fn verdict(&self, case: Case<'_>) -> Verdict {
-        // If a machine at another IP address has the node's session, its agent cannot block the
-        // pod.
+        // If a machine at another IP address has taken over the node's session, that machine's
+        // agent cannot block the old machine's pod.
         let session = self.rows.session(case.node.id);
         let can_fence = session.is_none_or(|row| !case.node.has_lost_session(&case.row.boot, row));
         let by_fence = if case.is_awaited && can_fence {

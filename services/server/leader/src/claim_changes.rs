@@ -62,7 +62,8 @@ pub(crate) async fn check_page(backend: &Backend, from: ClaimId) -> Result<Claim
             continue;
         };
         let proposal = server_proposal(reason, command);
-        // A refusal concerns only this claim. The pod's ADD reports it, if its cause lasts.
+        // A refusal concerns only this claim, so continue with the next one. If the problem
+        // persists, the pod's ADD reports it.
         match backend
             .admission
             .propose_claim_change(proposal, Vec::new())
@@ -86,7 +87,8 @@ fn has_ended(claim: &Claim, facts: &Facts) -> bool {
         .life_cycle
         .as_ref()
         .and_then(|row| row.last_pod.as_ref());
-    // The ledger does not record generated pod names. The end of the sandbox has to suffice then.
+    // The ledger does not record generated pod names, so such a pod cannot be looked up. Treat it
+    // as gone, because its sandbox has ended.
     let Some(pod) = name.pod().or(last_pod) else {
         return true;
     };
@@ -104,7 +106,8 @@ fn follow_template(ledger: &Ledger, claim: &Claim, facts: &Facts) -> Option<SetN
     let ClaimIdentity::Pod(pod) = &name.identity else {
         return None;
     };
-    // A network with a definition of its own may fix the vSwitch, which only its ADDs show.
+    // Skip a claim that records a network, which is a secondary network or one with its own CNI
+    // definition. That network may fix the vSwitch, which the servers learn only from an ADD.
     let may_follow = claim.follows_annotations()
         && claim.network().is_none()
         && !claim.is_ending()

@@ -1,6 +1,6 @@
 //! Creates provisional claims for the addresses that pods and pod templates name, so that no other
 //! pod gets them before their own pod starts. An address that is not available yet is earmarked
-//! instead, also for an IPClaim. This runs on the leader.
+//! instead, and so is an address that an IPClaim waits for. This runs on the leader.
 //!
 //! [`berthd_allocator::claims::named`] finds those addresses. The claims are proposed through the
 //! admission gate, which takes a warm address back from its node.
@@ -125,7 +125,8 @@ impl Holder {
         };
         let proposal = server_proposal(NAMED, Command::CreateProvisionalClaim(claim));
         let answer = match backend.admission.propose(proposal).await {
-            // An agent has been asked to return the address. That must not delay the other claims.
+            // The address is lent to an agent, which has been asked to return it. Continue with the
+            // other claims instead of waiting.
             Err(Failure::Unavailable { .. }) => return Ok(false),
             answer => answer?,
         };

@@ -201,7 +201,8 @@ fn families_come_in_pairs() {
     assert_eq!(phase(&cloud, "10.1.0.7"), Phase::Free);
 }
 
-/// Promise: before cluster version 10, a node that is dead takes its ENIs with it: what is on them is free when they are gone, and has rested.
+/// Promise: before cluster version 10, a dead node's ENIs are deleted with it. Their addresses
+/// become free after the ENIs are gone and the cooling period has passed.
 #[test]
 fn a_dead_node_leaves_nothing() {
     let mut cloud = Cloudy::at(V9);

@@ -32,9 +32,9 @@ pub(crate) fn resolve_stray(context: &Context, stray: &Arc<Stray>) -> Option<Vec
         );
         return Some(changes);
     }
-    // A release has covered this sandbox without ending the stray, for example because it was for
-    // the same container ID on another node. An allocation would contradict that release's
-    // tombstone (invariant A8), so the sandbox keeps its addresses as a stray.
+    // A release may have left a tombstone for this sandbox without ending the stray, for example
+    // because that release was for the same container ID on another node. An allocation would
+    // contradict the tombstone (invariant A8), so the sandbox keeps its addresses as a stray.
     let tombstone = ledger.tombstone(&stray.key);
     if ledger.version() >= V13
         && tombstone

@@ -201,7 +201,8 @@ fn what_does_not_fit_is_a_stray() {
             vec![StrayCause::UsedTwice]
         )
     );
-    // Two strays use it: it goes to the one that stays, and rests when that one is gone too.
+    // Two strays use the address. It goes to the stray that remains, and cools when that
+    // one ends too.
     for (container, node, phase) in [("pair", 0, Phase::Bound), ("two", 1, Phase::Cooling)] {
         let del = crate::command::Release {
             node: world.nodes[node],

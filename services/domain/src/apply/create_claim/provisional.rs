@@ -107,7 +107,8 @@ mod tests {
         claim.expect("the address is claimed").clone()
     }
 
-    /// Promise: a provisional claim yields to a new claim of its namespace. It does not yield to another namespace, and the new claim yields to nobody.
+    /// Promise: a provisional claim yields to a new claim of its namespace. It does not yield to
+    /// another namespace, and the new claim yields to nobody.
     #[test]
     fn a_provisional_claim_yields_within_its_namespace() {
         for create in [Command::CreateClaim, Command::CreateClaimForAdd] {
@@ -130,7 +131,8 @@ mod tests {
         }
     }
 
-    /// Promise: a TTL does not run while its claim is named, and starts anew afterwards. An administrator can extend it meanwhile.
+    /// Promise: a TTL does not run while its claim is named, and starts anew afterwards. An
+    /// administrator can extend it meanwhile.
     #[test]
     fn a_named_claim_has_no_deadline() {
         let mut world = World::new();

@@ -51,8 +51,8 @@ fn drain(pool: &mut VSwitchPool) -> Vec<IpAddr> {
     pool.take(u32::MAX, families).concat()
 }
 
-/// Promise: a deleted claim's address is remembered for its name, and another pod gets it only when
-/// nothing else is free. After that pod has taken it, it is forgotten.
+/// Promise: a deleted claim's address is remembered for the claim's name, and another pod gets the
+/// address only when no other is free. The ledger then forgets the former claim.
 #[test]
 fn a_deleted_claims_address_is_given_last() {
     let mut world = world();
@@ -92,7 +92,7 @@ fn a_policy_leaves_no_earmark() {
 }
 
 /// Promise: an address that a claim waits for stays with its running pod, and then goes to no other
-/// pod or claim. Once the claim stops waiting, it does (the control).
+/// pod or claim. Control: others can have the address once the claim stops waiting.
 #[test]
 fn an_awaited_address_goes_only_to_its_claim() {
     for is_withdrawn in [false, true] {
@@ -124,7 +124,7 @@ fn an_awaited_address_goes_only_to_its_claim() {
     }
 }
 
-/// Promise: a claim that is created again gets its address back, even if another claim waits for it.
+/// Promise: a re-created claim gets its address back, even if another claim waits for that address.
 #[test]
 fn the_former_claim_comes_before_a_waiting_one() {
     let mut world = world();

@@ -121,8 +121,8 @@ fn a_block_waits_for_its_holders_word() {
     assert!(site.is_granted(two), "control");
 }
 
-/// Promise: before cluster version 12, the ledger chooses the blocks. Those of another size never
-/// overlap those that are still held.
+/// Promise: before cluster version 12, the ledger chooses the port blocks. After the block size
+/// changes, new blocks never overlap blocks that nodes still hold.
 #[test]
 fn smaller_blocks_avoid_the_old_ones() {
     let mut site = Site::at(V11);

@@ -1,4 +1,4 @@
-//! Gives a claim from the operator's copy its addresses back.
+//! Restores a claim from the operator's copy, together with its addresses.
 //!
 //! The ledger may have assigned those addresses since it lost the claim. An address is never taken
 //! from a running pod. That pod becomes a stray instead, and the claim gets the address when the
@@ -31,7 +31,8 @@ pub(super) fn put(draft: &mut Draft, copied: &Claim) -> Result<(), Refusal> {
     }
     let mut holders = copied.addresses.iter().filter_map(|at| ledger.holder(*at));
     if holders.any(|pod| is_reported(ledger, pod) && !is_own_pod(draft, copied, pod)) {
-        // The lost ledger gave the address to this pod, so the claim ended after the copy was made.
+        // This pod got the address before the ledger lost data, and its node has reported it since.
+        // So the claim must have ended after the copy was made, and is not restored.
         return Ok(());
     }
     if let Some(own) = namesake {
@@ -64,15 +65,16 @@ pub(super) fn put(draft: &mut Draft, copied: &Claim) -> Result<(), Refusal> {
         draft.release_if_ended(&pod);
         if draft.ledger().allocation(&pod.key).is_some() {
             draft.step(|context| make_stray(context, &pod));
-            // A stray ends a claim that is older than its own ADD, so make the claim the newer one.
+            // Resolving a stray deletes any conflicting claim that is older than the stray's ADD.
+            // Give the claim a newer generation, so that it survives.
             row.generation = Generation(draft.revision().0);
         }
     }
     draft.try_step(|context| create_unused(context, row))
 }
 
-/// Deletes a claim that was deleted in the lost time. A pod that still uses it keeps the addresses
-/// as dynamic ones.
+/// Deletes a claim whose deletion the ledger has lost. A pod that still uses the claim keeps the
+/// addresses as dynamic ones.
 pub(super) fn remove(draft: &mut Draft, own: &Arc<Claim>) -> Result<(), Refusal> {
     if own.egress.is_some() {
         draft.step(|context| egress::end(context, own).changes);
@@ -118,7 +120,8 @@ pub(crate) fn updated_claim(own: &Claim, copied: &Claim) -> Claim {
         egress,
         ..copied.clone()
     };
-    // The request to end a claim concerns its running pod, so a claim without one ignores it.
+    // A request to end the claim applies to its running pod, so drop the request if no pod
+    // uses the claim.
     let is_ending = copied.is_ending() && matches!(row.state, ClaimState::Bound { .. });
     if row.is_ending() != is_ending {
         row.life_cycle_mut().is_ending = is_ending;
@@ -164,10 +167,11 @@ fn is_reported(ledger: &Ledger, pod: &Allocation) -> bool {
     recovery.is_some_and(|row| (row.follows.0 + 1..row.began.0).contains(&pod.generation.0))
 }
 
-/// Returns true if the claim belongs to this pod, which has its addresses.
+/// Returns true if this pod has the claim's addresses, and is the claim's rightful user.
 ///
-/// The name of a slot or key admits any pod of the namespace. That is not enough for a pod that got
-/// the address only because the ledger had lost the claim.
+/// Any pod of the namespace may use the claim of a slot or key. But the pod may have got the
+/// address only because the ledger had lost the claim. So for such a claim, the pod must also have
+/// started before the data was lost.
 fn is_own_pod(draft: &Draft, claim: &Claim, pod: &Allocation) -> bool {
     let ledger = draft.ledger();
     pod.addresses == claim.addresses

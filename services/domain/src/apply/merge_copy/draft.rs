@@ -72,14 +72,16 @@ impl<'a> Draft<'a> {
         self.changes.extend(changes);
     }
 
-    /// Returns true if the pod started before the ledger lost data, so that the copy's author knew
-    /// the pod.
+    /// Returns true if the pod started at or before the last revision that the ledger and the copy
+    /// have in common.
     pub(super) fn is_shared(&self, pod: &Allocation) -> bool {
         pod.generation.0 <= self.shared.0
     }
 
-    /// Releases a pod whose address the copy uses for something else, if that proves that the pod
-    /// ended in the lost time. A pod that its node has reported since is never released.
+    /// Call this for a pod whose address the copy uses for something else. If the pod started
+    /// before the histories diverged, it must have ended in the lost changes, so its
+    /// allocation is released. The pod is kept if it has a claim, or if its node has already
+    /// reported in this recovery.
     pub(super) fn release_if_ended(&mut self, pod: &Arc<Allocation>) {
         let recovery = self.ledger.recovery();
         let is_unreported = recovery.is_some_and(|row| row.waiting.contains(&pod.node));
@@ -93,8 +95,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Frees the addresses that the vSwitch gave up in the lost time, as far as they are only warm
-    /// or belong to pods that have ended. They would otherwise block the vSwitch's change.
+    /// Frees the vSwitch's addresses for which `is_removed` is true, if they are only pre-allocated
+    /// or belong to pods that have ended. They would otherwise block the change to the vSwitch.
     pub(super) fn vacate(&mut self, vswitch: &VSwitch, is_removed: impl Fn(IpAddr) -> bool) {
         let rows = self.ledger.addresses(vswitch.id);
         for (address, state) in Vec::from_iter(rows.filter(|(at, _)| is_removed(*at))) {

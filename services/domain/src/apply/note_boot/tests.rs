@@ -48,7 +48,7 @@ fn is_kept(world: &World, container: &str) -> bool {
 }
 
 /// Promise: no ADD, DEL or GC of a boot at another IP address takes an address from the old boot.
-/// The control is a reboot at the same address, in which each of them does.
+/// Control: after a reboot at the same IP address, each of these calls does.
 #[test]
 fn a_clones_calls_free_nothing() {
     for (address, is_clone) in [(ELSEWHERE, true), (HOME, false)] {

@@ -7,7 +7,8 @@ use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, ClaimState, Policy, Session};
 use crate::version::{V10, V11};
 
-/// A world whose vSwitch has the fencing mode `lease`, or else `manual`.
+/// Returns a world whose vSwitch has the fencing mode `lease` if `lease` is true,
+/// and `manual` otherwise.
 fn world(lease: bool) -> World {
     let mut world = World::new();
     set_lease(&mut world, lease);

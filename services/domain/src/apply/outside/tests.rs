@@ -137,8 +137,8 @@ fn hosts_must_be_excluded() {
     )))));
 }
 
-/// Promise: before cluster version 11, an announced vSwitch is only for pods that name it, unless it is the pod network itself.
-/// Its lent addresses go back.
+/// Promise: before cluster version 11, only pods that name an announced vSwitch get its addresses,
+/// unless that vSwitch is the pod network itself. Its lent addresses are taken back.
 #[test]
 fn announced_ranges_are_opt_in() {
     // Beside the older vsw-a, which is a /24.

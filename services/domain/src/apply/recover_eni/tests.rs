@@ -11,7 +11,8 @@ const PRIMARY: &str = "10.2.0.5";
 const PODS: &str = "10.2.0.6";
 const CLAIMS: &str = "10.2.0.7";
 
-/// A ledger after a restore. It has a claim, and a pod on `eni-1`, which has no row.
+/// Returns a restored ledger with a claim, and with a pod on `eni-1`. The ledger has no row
+/// for that ENI.
 fn restored() -> Cloudy {
     restored_at(newest())
 }

@@ -132,7 +132,8 @@ fn an_older_cluster_moves_no_vswitch() {
     );
 }
 
-/// Promise: what cannot be is refused: a CIDR over another vSwitch's, no address left, an unknown name.
+/// Promise: a change is refused if its CIDR overlaps another vSwitch's, if it leaves no usable
+/// address, or if it names an unknown vSwitch.
 #[test]
 fn what_cannot_be() {
     let mut world = World::new();

@@ -18,7 +18,7 @@ impl Cloudy {
         Self::at(newest())
     }
 
-    /// A cloud at this cluster version, for the test of an old rule.
+    /// Creates a cloud at this cluster version. Use it to test an old rule.
     pub(crate) fn at(version: ClusterVersion) -> Self {
         Self::of(version, None)
     }

@@ -7,8 +7,9 @@ use berth_domain::id::*;
 use berth_domain::row::{ClaimTemplate, Overflow, Policy};
 use std::net::IpAddr;
 
-/// Whether a claim is for the sandbox whose own claim would have this name. A pod's is for any interface of it, and an
-/// added interface's for any added one.
+/// Returns true if the claim `name` may be used by the sandbox whose own claim would be called
+/// `own`. A pod's claim fits any of the pod's interfaces, and a secondary interface's claim fits
+/// any of its secondary interfaces.
 pub fn is_for(name: &ClaimName, own: &ClaimName) -> bool {
     let is_near = name.cluster == own.cluster && name.namespace == own.namespace;
     let is_its_pods = match (&name.identity, &own.identity) {
@@ -63,7 +64,7 @@ impl Model {
         check_policy(name, policy)
     }
 
-    /// A claim that waits for its first pod.
+    /// Builds a claim that no pod has used yet.
     pub fn new_claim(
         &self,
         name: ClaimName,
@@ -107,8 +108,8 @@ impl Model {
         Ok(Said::Done)
     }
 
-    /// The only sandbox that a claim of this name is named after. If a pod has a single interface,
-    /// the pod's plain name stands for it.
+    /// Returns the sandbox that the claim `name` is named after, or `None` unless exactly one
+    /// matches. If a pod has a single interface, the pod's plain name matches that interface.
     fn running_owner(&self, name: &ClaimName) -> Option<&Sandbox> {
         let pod = name.pod()?;
         let mut found = Vec::from_iter(self.sandboxes.values());
@@ -119,8 +120,9 @@ impl Model {
         found.pop().filter(|_| found.is_empty())
     }
 
-    /// The claim that is named after the interface must be used. An added interface is excused if
-    /// that claim is of another vSwitch, or another interface of its sandbox has it.
+    /// Returns true if the bind must use the claim that is named after its interface. A secondary
+    /// interface need not if that claim is in another vSwitch, or if another interface of the same
+    /// sandbox has the claim.
     fn must_use_own_claim(&self, bind: &Bind) -> bool {
         let Some(id) = self.id_of(&Self::own_name(bind)) else {
             return false;
@@ -372,7 +374,7 @@ impl Model {
             self.end(key, 0, false);
             self.bury(key, &holder.boot, holder.invoked_at_ms);
         }
-        // It waits for the first pod of its new owner.
+        // A transferred claim counts as unused until a pod of its new owner gets it.
         let claim = self.claims.get_mut(&id).expect("found");
         (claim.name, claim.release) = (transfer.to.clone(), None);
         (claim.is_used, claim.is_by_add, claim.is_policy_assumed) = (false, false, false);

@@ -6,7 +6,7 @@ use berth_domain::row::{AddressState, ClaimState};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Model {
-    /// Every row of the ledger is this model's, and the other way round.
+    /// Asserts that the ledger and the model have the same rows.
     pub fn compare(&self, ledger: &Ledger) {
         let mut places = BTreeMap::new();
         for vswitch in ledger.vswitches() {

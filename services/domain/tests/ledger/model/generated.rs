@@ -471,7 +471,8 @@ impl Generator {
         })
     }
 
-    /// With free addresses, or with those of a running pod.
+    /// Generates a command that creates a claim, either for free addresses or for those of
+    /// a running pod.
     fn claim(&self, [_, a, b, c, d, _, _, g, ..]: Raw, model: &Model) -> Command {
         let running = Vec::from_iter(model.sandboxes.values());
         if let Some(pod) = one(&running, a).filter(|_| d < 80) {

@@ -62,13 +62,15 @@ pub struct Kept {
     pub holder: Option<AttachmentKey>,
     pub settled: u64,
     pub release: Option<u64>,
-    /// The generation of its last holder, or the revision that created it.
+    /// The generation of the claim's last holder, or else the revision that created the claim.
     pub generation: u64,
-    /// A pod of its present owner has had it. Until then no policy deletes it.
+    /// True if a pod of the present owner has used the claim. Until then, no policy
+    /// deletes the claim.
     pub is_used: bool,
-    /// An ADD created it, and no command has set its policy, owner or addresses since.
+    /// True if an ADD created the claim, and no command has set its policy, owner
+    /// or addresses since.
     pub is_by_add: bool,
-    /// A recovery created it with a policy that may only be a default.
+    /// True if a recovery created the claim, with a policy that may only be a default.
     pub is_policy_assumed: bool,
 }
 

@@ -25,7 +25,7 @@ pub fn own_claim(key: &AttachmentKey, pod: &PodIdentity) -> ClaimName {
     }
 }
 
-/// What the sandboxes of one report have come to so far.
+/// The running totals while the sandboxes of one node's report are processed.
 #[derive(Default)]
 struct Reported {
     touched: BTreeSet<IpAddr>,
@@ -46,8 +46,8 @@ impl Model {
         }
     }
 
-    /// When a claim's next pod may start. During a recovery it always waits, because the backup may
-    /// not know the last holder.
+    /// Returns the time at which a claim's next pod may start. During a recovery that pod always
+    /// waits, because the backup may lack the claim's last holder.
     pub fn settled_after(&self, settle: u64) -> u64 {
         self.now + if self.is_recovering() { 2_000 } else { settle }
     }
@@ -170,7 +170,8 @@ impl Model {
         }
     }
 
-    /// A report that nobody waits for only adds strays, and only those whose agent knows their bind.
+    /// Handles a report that no recovery is waiting for. Such a report only adds strays, and only
+    /// for sandboxes whose bind the agent remembers.
     fn take_late_report(&mut self, command: &ConfirmNode, report: &mut Reported, next: u64) {
         let (node, was) = (command.node.0, self.clone());
         let keys: BTreeSet<_> = command.live.iter().map(|live| &live.key).collect();
@@ -188,13 +189,14 @@ impl Model {
         own.is_some_and(|own| own.bind.node.0 == node && own.bind.addresses == live.addresses)
     }
 
-    /// A tombstone says that the sandbox was deleted.
+    /// Returns true if a tombstone shows that the sandbox was deleted.
     pub fn is_buried(&self, live: &Live) -> bool {
         let tombstone = self.tombstones.get(&live.key);
         tombstone.is_some_and(|(boot, at, _)| *boot == live.boot && *at >= live.invoked_at_ms)
     }
 
-    /// Reported sandboxes count down through the revisions that the recovery has skipped.
+    /// Returns the generation for the next reported sandbox. These generations count down through
+    /// the revisions that the recovery has skipped.
     fn next_generation(&self, report: &Reported, next: u64) -> u64 {
         let began = self.recovery.began;
         began - 1 - (next - began) * LIVE_MAX - u64::from(report.fitting + report.unfit)
@@ -215,7 +217,8 @@ impl Model {
         report.unfit += u32::from(!fits);
     }
 
-    /// The vSwitch of which these addresses are a complete set.
+    /// Returns the vSwitch in which these addresses form a complete set, with one of
+    /// each IP family.
     pub fn vswitch_of(&self, addresses: &[IpAddr]) -> Option<u64> {
         self.vswitches.keys().copied().find(|id| {
             let usable = self.usable(*id);

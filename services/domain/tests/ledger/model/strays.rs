@@ -1,4 +1,5 @@
-//! The part of the naive model and of its generator that resolves strays once a recovery has closed.
+//! The part of the naive model and of its generator that resolves strays once a
+//! recovery has closed.
 
 use super::claims::{self, is_for};
 use super::generated::policy;
@@ -12,13 +13,13 @@ use std::net::IpAddr;
 /// The interface of a stray, and its node.
 pub type StrayKey = (AttachmentKey, u64);
 
-/// A reported sandbox that is no allocation yet.
+/// A sandbox that a node has reported, and that has not become an allocation yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Strayed {
     pub live: Live,
-    /// The revision of its report.
+    /// The revision at which the sandbox was reported.
     pub since: u64,
-    /// The generation that it gets as an allocation.
+    /// The generation that the sandbox gets when it becomes an allocation.
     pub generation: u64,
 }
 
@@ -32,8 +33,9 @@ impl Strayed {
         self.live.bind.as_ref()?.claim.as_ref()
     }
 
-    /// The greater the number, the later the lost cluster bound it. An older agent says nothing,
-    /// which still beats a sandbox that the servers had dropped.
+    /// Returns a number that is higher the later the lost cluster bound this sandbox. An
+    /// older agent reports no bind. Its sandbox ranks just above one that the servers
+    /// had stopped listing.
     fn rank(&self) -> u64 {
         match &self.live.bind {
             Some(bind) if bind.generation == ReportedBind::OLDEST => 0,
@@ -44,7 +46,7 @@ impl Strayed {
 }
 
 impl Model {
-    /// Takes every step that is possible, if the command has touched a stray. `was` is the model
+    /// Resolves the strays as far as possible, if the command has affected one. `was` is the model
     /// before the command.
     pub fn resolve_strays(&mut self, was: &Self) {
         let differs = |address: &IpAddr| {
@@ -113,14 +115,15 @@ impl Model {
         found.map(|(id, _)| *id)
     }
 
-    /// A row with this generation comes from the backup, and the stray was bound later.
+    /// Returns true if a row with this generation comes from the backup, and the stray
+    /// was bound later.
     fn is_outdated(&self, generation: u64, stray: &Strayed) -> bool {
         let bind = stray.live.bind.as_ref();
         generation <= self.recovery.follows
             && bind.is_some_and(|bind| bind.generation.0 > generation)
     }
 
-    /// The stray that got the address later than every other sandbox.
+    /// Returns the stray that got the address later than every other sandbox, if there is one.
     fn winner(&self, address: IpAddr) -> Option<&Strayed> {
         let mut users = Vec::from_iter(self.strays.values());
         users.retain(|stray| stray.live.addresses.contains(&address));
@@ -132,7 +135,7 @@ impl Model {
         (!is_tied && beats_holder).then_some(last)
     }
 
-    /// The address is static, and has gone to a later pod than the stray.
+    /// Returns true if the address is static, and has passed to a later pod than the stray.
     fn has_passed_on(&self, stray: &Strayed, address: IpAddr) -> bool {
         let Some(bind) = &stray.live.bind else {
             return false;
@@ -189,8 +192,9 @@ impl Model {
 }
 
 fn is_its_claim(claim: &Kept, stray: &Strayed) -> bool {
-    // An agent does not hear of a claim that is created for its running pod. But it would remember
-    // a slot or a key, if it remembers the bind.
+    // An agent is not told about a claim that is created for its running pod, so such a claim
+    // may be missing from the report. But an agent that remembers the bind would report a slot
+    // or a key.
     let is_remembered = stray.live.bind.as_ref().is_some_and(|bind| {
         bind.generation != ReportedBind::OLDEST && bind.generation != ReportedBind::NEWEST
     });
@@ -203,10 +207,11 @@ fn is_its_claim(claim: &Kept, stray: &Strayed) -> bool {
 
 // === generated ===
 
-/// What an agent remembers of a sandbox's bind. Mostly that came after the backup.
+/// Generates the bind that an agent remembers for a sandbox. Most such binds are newer
+/// than the backup.
 pub fn remembered(live: &Live, byte: u8, model: &Model) -> Option<ReportedBind> {
     let generation = match byte % 11 {
-        // An agent of an older release.
+        // An agent of an older release remembers no binds.
         0 => return None,
         1 => ReportedBind::OLDEST,
         2 => ReportedBind::NEWEST,

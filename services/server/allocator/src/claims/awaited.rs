@@ -1,6 +1,6 @@
-//! Decides which earmarks to set for IPClaims, and which earmarks to withdraw. An earmark reserves
-//! an address for a claim that cannot be created yet, because a pod still has the address or it is
-//! cooling.
+//! Decides which earmarks to set for IPClaims, and which earmarks to withdraw. An earmark
+//! reserves an address for a claim that cannot be created yet, because a pod still has the
+//! address or it is cooling.
 
 use berth_domain::Ledger;
 use berth_domain::address::parse;
@@ -13,8 +13,9 @@ use berthd_facts::Facts;
 use berthd_facts::declared::Declared;
 use std::net::IpAddr;
 
-/// Returns the commands that earmark `addresses` for the claim `name`, if one of them is still on
-/// its way back from another pod. Addresses that a claim has or awaits are left out.
+/// Returns the commands that earmark `addresses` for the claim `name`, if at least one of them is
+/// not free yet, for example because a pod has it or it is cooling. Addresses that a claim already
+/// has or waits for are left out.
 pub fn earmarks(ledger: &Ledger, name: &ClaimName, addresses: &[IpAddr]) -> Vec<AwaitAddress> {
     let is_busy = |at: &IpAddr| {
         !matches!(

@@ -80,8 +80,8 @@ impl Expiry {
     /// Records whether the claim is surplus now. Returns true if it has been so for `GRACE_MS`.
     fn has_grace_ended(&mut self, claim: &Claim, is_surplus: bool, inputs: &Inputs<'_>) -> bool {
         let seen = self.surplus.remove(&claim.id);
-        // The claim may be needed again, if Kubernetes has changed since the operator's last
-        // report.
+        // Restart the grace period while the operator's reports may be outdated, because the claim
+        // may be needed again by now.
         if !is_surplus || inputs.facts.may_miss_changes(&claim.name.cluster) {
             return false;
         }
@@ -137,9 +137,8 @@ impl Expiry {
     }
 }
 
-/// Returns true if a pod or a pod template names the claim, by its key or by its address. A claim
-/// that is named after a pod counts only for that pod's StatefulSet, because no other pod could use
-/// it.
+/// Returns true if a pod or a pod template names the claim's key or address. If the claim belongs
+/// to one pod, only that pod's StatefulSet counts, because other workloads could not use the claim.
 fn is_named(claim: &Claim, inputs: &Inputs<'_>) -> bool {
     let name = &claim.name;
     let has_key = matches!(name.identity, ClaimIdentity::Key(_));

@@ -1,6 +1,6 @@
-//! Finds the addresses that pods and pod templates name, but that no claim of their namespace
-//! holds. The leader creates provisional claims for them, and `check` reports those that it cannot
-//! hold.
+//! Finds the addresses that pods and pod templates name, but that no claim of their
+//! namespace holds. The leader creates provisional claims for them, and `check` reports
+//! those that it cannot hold.
 
 use super::awaited::awaited_by;
 use crate::request::{Pod, static_forbidden_message};
@@ -19,13 +19,14 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The number of a list's entries that are held, unless its StatefulSet has more replicas. Without
-/// a limit, a list that covers a whole subnet would leave no address for other pods.
+/// How many entries of an annotation's address list are held in advance. A StatefulSet with more
+/// replicas gets one entry for each replica. Without a limit, a list that covers a whole subnet
+/// would leave no address for other pods.
 const HELD_ENTRIES: u32 = 256;
-/// The largest number of a list's entries that are held, whatever the number of replicas.
+/// The upper limit for the held entries of one address list, whatever the number of replicas.
 const HELD_ENTRIES_MAX: u32 = 4_096;
 
-/// One pod's worth of named addresses that no claim of the namespace holds.
+/// The addresses that an annotation names for one pod, and that no claim of the namespace holds.
 #[derive(Debug)]
 pub struct Unheld {
     pub namer: Arc<Namer>,
@@ -47,8 +48,9 @@ pub enum Obstacle {
     Other(String),
 }
 
-/// Returns the addresses that a namespace's objects name and that it does not hold yet. Those that
-/// a pod needs now come first, so that they get what a quota allows.
+/// Returns the addresses that a namespace's pods and pod templates name, but that none of its
+/// claims holds yet. Addresses that a replica needs now come first, so that they have priority
+/// under the namespace's quota.
 ///
 /// `honours_peers` is true if a network honours the annotations of other IP address managers.
 pub fn unheld(
@@ -87,9 +89,9 @@ pub fn unheld(
     found
 }
 
-/// Builds the provisional claim for named addresses. In a dual-stack vSwitch, it adds a free
-/// address of the other IP family. A cooling address is accepted here, because the claim may be its
-/// last user.
+/// Builds the provisional claim for the `named` addresses. In a dual-stack vSwitch, this adds a
+/// free address of the other IP family. A cooling address is accepted here, because the same claim
+/// may have been its last user, and may then take it back early.
 pub fn provisional_claim(
     ledger: &Ledger,
     name: &ClaimName,
@@ -135,7 +137,7 @@ fn allowed_ranges(vswitch: &VSwitch, named: &[IpAddr]) -> Vec<AddressRange> {
     singles.chain(of_other_family.copied()).collect()
 }
 
-/// Marks the addresses that the namespace's quota has no room for.
+/// Sets an obstacle on each entry of `found` that would exceed the namespace's quota.
 fn apply_quota(ledger: &Ledger, namespace: &NamespaceNamers, found: &mut [Unheld]) {
     let Some(usage) = ledger.quota(&namespace.cluster, &namespace.namespace) else {
         return;
@@ -166,7 +168,7 @@ fn apply_quota(ledger: &Ledger, namespace: &NamespaceNamers, found: &mut [Unheld
     }
 }
 
-/// The search through the lists of one namespace.
+/// The state of the search through one namespace's address lists.
 struct Search<'a> {
     ledger: &'a Ledger,
     facts: &'a Facts,

@@ -472,8 +472,8 @@ fn plan_new_address(
     Ok(plan)
 }
 
-/// If the plan creates a claim whose name had addresses before, makes the plan request those. This
-/// reverses an accidental deletion of the claim.
+/// If the plan creates a claim, and an earlier claim with that name has left earmarked addresses,
+/// changes the plan to request those addresses. This reverses an accidental deletion of the claim.
 fn request_former_addresses(add: &Add, plan: &mut Plan, world: &World<'_>) {
     let name = match &plan.claim {
         _ if !plan.requested.is_empty() => return,

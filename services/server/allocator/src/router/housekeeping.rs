@@ -69,7 +69,8 @@ impl Router {
             leading.time_recovery_out(now_ms);
             leading.watch_claims(now_ms);
         }
-        // This must follow `watch_claims`, which saves the claims that are still wanted.
+        // This must run after `watch_claims`, which stops or extends the TTLs of the claims that
+        // are still wanted.
         self.expire(context);
         self.park_claims(context);
         self.watch_nodes();
@@ -211,8 +212,8 @@ impl Handler<Expired> for Router {
 // === impl TermActors ===
 
 impl TermActors {
-    /// Keeps the ledger's record of each Kubernetes cluster's reporter and this leader's knowledge
-    /// in step.
+    /// Synchronizes the ledger's `Reporter` rows with this leader's in-memory record of who reports
+    /// each Kubernetes cluster's state.
     pub(super) fn sync_reporters(&self) {
         let view = self.term.view.borrow();
         for command in self.term.facts.sync_reporters(view.reporters()) {

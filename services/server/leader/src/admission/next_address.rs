@@ -48,8 +48,8 @@ impl AdmissionGate {
         }
     }
 
-    /// Proposes a command that changes a claim. If it sets a next address, the addresses that it
-    /// lacks are chosen first, from `limits` if those are given.
+    /// Proposes a command that changes a claim. If the command sets an incomplete next address,
+    /// this first chooses the missing addresses, from `limits` unless that is empty.
     pub(crate) async fn propose_claim_change(
         &self,
         mut proposal: Proposal,
@@ -67,8 +67,9 @@ impl AdmissionGate {
     }
 }
 
-/// Adds an address of each IP family that the command's next address lacks. If it names none, the
-/// claim gets the addresses that it had in that vSwitch before, so that a rollback restores them.
+/// Adds an address of each IP family that the command's next address lacks. If the command names no
+/// address, this prefers the addresses that the claim had in that vSwitch before, so that rolling a
+/// workload back restores them.
 fn complete(
     ledger: &Ledger,
     mut set: SetNextAddress,

@@ -76,7 +76,8 @@ impl AdmissionGate {
             }
             match taken {
                 Some(taken) => kept.push(taken),
-                // The leader has meanwhile created a provisional claim for this very pod.
+                // The leader has meanwhile created a provisional claim for the address in this
+                // pod's namespace. Retry once, because the pod can take over that claim.
                 None if self.is_held_for(address, request).await && provisional.insert(address) => {
                 }
                 None => return Err(self.address_in_use_error(address, request).await),

@@ -36,7 +36,7 @@ pub struct Input<'a> {
     pub ledger_ms: u64,
     /// Looks up the Kubernetes pod that an allocation belongs to.
     pub pod: &'a dyn Fn(&Allocation) -> Lookup,
-    /// Looks up the Kubernetes namespace that has the name of a claim's namespace.
+    /// Looks up a claim's namespace in Kubernetes, by name.
     pub namespace: &'a dyn Fn(&ClaimName) -> NamespaceLookup,
     /// Returns true if the operator has confirmed its reports since the allocation was made.
     pub is_reported_since_bind: &'a dyn Fn(&Allocation) -> bool,

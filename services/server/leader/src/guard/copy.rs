@@ -1,5 +1,5 @@
-//! Compares the ledger with what the operator knows, and merges that into a recovery. The
-//! operator's copy of the claims and settings proves a loss of data even if no agent notices it.
+//! Compares the ledger with the operator's copy of the claims and settings, and merges that copy
+//! during a recovery. A newer copy proves that the ledger has lost data, even if no agent notices.
 
 use super::{LedgerGuard, encode, verdict};
 use berth_domain::Ledger;
@@ -20,9 +20,9 @@ const MERGED: &str = "Kubernetes knows changes that the ledger had lost";
 /// How the operator's copy compares with the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyVerdict {
-    /// The copy has changes that the ledger lacks, so the operator must not overwrite it.
+    /// True if the copy has changes that the ledger lacks. The operator must then not overwrite it.
     pub is_behind: bool,
-    /// The operator must call [`LedgerGuard::merge`] before it overwrites the copy.
+    /// True if the operator must call [`LedgerGuard::merge`] before it overwrites the copy.
     pub is_wanted: bool,
 }
 
@@ -47,8 +47,8 @@ impl LedgerGuard {
         }
     }
 
-    /// Merges the operator's knowledge into the open recovery. If none is open, and the offer shows
-    /// that the ledger has lost data, this begins one first.
+    /// Merges the operator's offer into the ledger. If no recovery is open, and the offer shows
+    /// that the ledger has lost data, this starts a recovery first.
     pub async fn merge(&self, offer: Offer, has_forked: bool, fork: Fork) -> Result<(), Failure> {
         let _only_merge = self.merging.lock().await;
         let reads = &self.admission.reads;
@@ -88,8 +88,8 @@ impl LedgerGuard {
             let mut votes = self.evidence();
             votes.nodes = votes.nodes.max(copy.nodes as usize);
         }
-        // If the disks went back to a time within this recovery, the copy has IDs that the ledger
-        // could issue again. It is then merged by the next recovery, which skips them.
+        // If the disks were reverted to a time within this recovery, the copy has IDs that the
+        // ledger could issue again. Leave such a copy to the next recovery, which skips those IDs.
         let newer = newer.filter(|copy| copy.revision < ledger.position().recovered.0);
         let finish = MergeCopy::Finish {
             cluster: offer.cluster.clone(),
@@ -100,8 +100,9 @@ impl LedgerGuard {
                 .map(Ledger::revision),
         };
         let inputs = Arc::new((offer, fork));
-        // One row can be in another's way, such as a vSwitch that a pool lists until the pool is
-        // updated. So the stages run once more after a refusal.
+        // One row can block the change of another. For example, a vSwitch cannot be deleted
+        // until the pool that lists it is updated. So run all stages a second time if any
+        // row was refused.
         if !self.run_stages(&inputs, newer.is_some()).await?.is_empty() {
             for refusal in self.run_stages(&inputs, newer.is_some()).await? {
                 tracing::warn!("the recovery cannot take over a change from Kubernetes: {refusal}");

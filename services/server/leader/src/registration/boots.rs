@@ -28,8 +28,8 @@ pub enum BootCall {
     Session,
     /// A CNI ADD or GC.
     AddOrGc(Option<MachineId>),
-    /// A CNI DEL. It may have been queued in an earlier boot, and be sent from a copy of the disk.
-    /// So it never adds an address to a boot that the ledger already knows.
+    /// A CNI DEL. A DEL may have been queued in an earlier boot, and then be sent by a clone of the
+    /// machine. So a DEL never adds an IP address to a boot that the ledger already knows.
     Del(Option<MachineId>),
 }
 

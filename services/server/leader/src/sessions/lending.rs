@@ -79,8 +79,9 @@ impl Lent {
     /// Reads from the ledger which addresses are lent to the node. The caller must fill in
     /// `annotated`, which comes from the operator's reports rather than the ledger.
     pub(super) fn of(ledger: &Ledger, node: NodeId, cache: &ReservedCache) -> Self {
-        // A machine that had the node's name before may still run, and its agent may have given
-        // the lent addresses to pods. So no other machine may use or return them.
+        // Another machine that had this node's name may still be running, and its agent may have
+        // given the lent addresses to pods. So list none, which keeps the current machine from
+        // using or returning them.
         if ledger.displaced_allocations(node).next().is_some() {
             return Self::default();
         }

@@ -6,7 +6,7 @@ use crate::outcome::Refusal;
 use crate::row::*;
 use crate::version::V10;
 
-/// The ADD that creates the claim of pod-a, with an address of `eni-1`.
+/// Returns the ADD that creates the claim of pod-a, with an address of `eni-1`.
 fn add_static(cloud: &Cloudy) -> Bind {
     let mut bind = cloud.world.add("a", "10.1.0.6");
     bind.node = cloud.node;
@@ -19,7 +19,7 @@ fn add_static(cloud: &Cloudy) -> Bind {
     bind
 }
 
-/// The ADD of the next pod-a, in another vSwitch.
+/// Returns the ADD of pod-a's successor, which asks for an address in another vSwitch.
 fn add_elsewhere(cloud: &Cloudy, claim: ClaimId) -> Bind {
     let mut elsewhere = cloud.world.add("b", "10.0.0.9");
     elsewhere.pod.name = name("pod-a", PodName::new);
@@ -27,8 +27,9 @@ fn add_elsewhere(cloud: &Cloudy, claim: ClaimId) -> Bind {
     elsewhere
 }
 
-/// Promise: a claim's address is taken from a holder by its generation alone; the sandbox is over at once, its late ADD is refused, and
-/// the claim has the address back only after the cloud has it on that ENI no more.
+/// Promise: a job takes a claim's address from a pod only if it names that pod's generation. The
+/// sandbox ends at once, and its late ADD is refused. The claim gets the address back only after
+/// the cloud has removed it from the old ENI.
 #[test]
 fn a_deleted_pod_loses_its_address() {
     let mut cloud = Cloudy::new();

@@ -1,5 +1,5 @@
-//! Keeps earmarked addresses out of a pool's ordinary order. An address that a claim waits for is
-//! never chosen. One that a deleted claim had is chosen only on request.
+//! Keeps earmarked addresses apart from a pool's other free addresses. An address that a claim
+//! waits for is never chosen. A deleted claim's address is chosen only by `take_remembered`.
 
 use super::{FamilyPool, is_within};
 use crate::address::AddressRange;
@@ -24,7 +24,8 @@ impl Earmarked {
         self.free.len()
     }
 
-    /// Stores a free address here if it is earmarked. Returns false if it is not.
+    /// Adds a free address to `free` if the address is earmarked. Returns false if it
+    /// has no earmark.
     pub(super) fn keep(&mut self, number: u128, free_since: Option<Revision>) -> bool {
         let Some(until) = self.all.get(&number) else {
             return false;
@@ -34,7 +35,7 @@ impl Earmarked {
         true
     }
 
-    /// Stops storing a free address here. Returns its entry in `free`, if it had one.
+    /// Removes an address from `free` and `remembered`. Returns its entry in `free`, if it had one.
     pub(super) fn release(&mut self, number: u128) -> Option<(u128, Option<Revision>)> {
         let entry = self.free.remove_entry(&number)?;
         if let Some(Some(until)) = self.all.get(&number) {
@@ -47,7 +48,8 @@ impl Earmarked {
 impl FamilyPool {
     /// Updates the pool after an address's earmark was set, changed or removed.
     pub(in crate::choose::vswitch) fn set_earmark(&mut self, number: u128, row: Option<&Earmark>) {
-        // Take a free address out and give it back, which files it according to its new earmark.
+        // If the address is free, set it aside now and give it back below. That moves it to the
+        // collection that matches its new earmark.
         let is_free = self.set_aside_earmarked(number) || self.set_aside(number);
         match row {
             Some(row) => {

@@ -238,8 +238,8 @@ fn a_scaled_down_pod_loses_its_address() {
     assert!(!world.pass(32));
 }
 
-/// Promise: neither a TTL nor a scale-down ends a claim while the operator is away, although its last report is not stale yet. The
-/// operator's return ends them (the control).
+/// Promise: neither a TTL nor a scale-down ends a claim while the operator is away, even if its
+/// last report is not stale yet. Control: both end the claim after the operator returns.
 #[test]
 fn no_claim_ends_while_the_operator_is_away() {
     for policy in [Policy::Ttl { ttl_ms: 60_000 }, Policy::OnScaleDown] {
@@ -296,7 +296,9 @@ fn a_ttl_counts_from_the_pod() {
     assert!(!world.pass(2), "nobody has seen it since");
 }
 
-/// Promise: a TTL begins only when no template names the claim's key or address, also during an upgrade. Control: other names keep nothing.
+/// Promise: a TTL starts only when no template names the claim's key or address. That also
+/// holds during an upgrade. Control: a template that names another key or address does not
+/// keep the claim.
 #[test]
 fn a_ttl_waits_for_the_template() {
     let ttl_s = TTL_MS / 1_000;
@@ -322,7 +324,8 @@ fn a_ttl_waits_for_the_template() {
     }
 }
 
-/// Promise: a claim that a StatefulSet's list names costs no log entries while it waits, and stays through any silence.
+/// Promise: an unused claim that a StatefulSet's address list names causes no log entries, and is
+/// kept however long the operator is away.
 #[test]
 fn a_named_claim_rests() {
     let mut world = World::new(Policy::Ttl { ttl_ms: TTL_MS });
@@ -336,7 +339,8 @@ fn a_named_claim_rests() {
     assert_eq!(world.claim(), row.as_ref());
 }
 
-/// Promise: a TTL does not run out while the leader is suspended, or before the operator has reported again. Control: afterwards it does.
+/// Promise: a TTL does not run out while the leader is suspended, or before the operator has
+/// reported again. Control: the claim expires after that report.
 #[test]
 fn a_stall_ends_no_claim() {
     let mut world = World::new(Policy::Ttl { ttl_ms: TTL_MS });
@@ -347,7 +351,8 @@ fn a_stall_ends_no_claim() {
     assert!(!world.pass(122));
 }
 
-/// Promise: a provisional claim ends half a minute after current facts show that nothing names it, even with the policy keep.
+/// Promise: a provisional claim ends half a minute after current facts show that nothing names it,
+/// even with the policy keep.
 #[test]
 fn a_typo_leaks_nothing() {
     let mut world = World::new(Policy::Never);

@@ -18,7 +18,7 @@ use berthd_replica::failure::Failure;
 use berthd_replica::request::has_own_link;
 use std::sync::Arc;
 
-/// The most ranges that the command in an error message lists.
+/// The maximum number of ranges in the `berthctl` command that an error message suggests.
 const RANGES_ADVISED_MAX: usize = 8;
 
 /// The ways in which a network may deviate from its CNI configuration. A network gets these

@@ -26,8 +26,9 @@ pub(super) fn known(
     world: &World<'_>,
 ) -> Result<PodInfo, String> {
     let cluster = &add.key.cluster;
-    // A pod that the absent operator needs for its return must not wait for that operator. It waits
-    // only for a template or rule that was written for its namespace.
+    // If the operator is down and needs this pod in order to start, the pod must not wait for the
+    // operator. Such a pod waits only for a template or rule that targets its namespace, or for a
+    // rule that isolates it.
     let is_needed = add.key.is_of_cluster_network()
         && world.facts.away_ms(cluster).is_some()
         && world.facts.is_needed_by_operator(cluster, &add.request.pod);
@@ -91,9 +92,9 @@ fn check_owner(add: &Add, world: &World<'_>) -> Result<(), String> {
     }
 }
 
-/// Fails if a PodNetworking rule may apply to the pod. If the absent operator needs the pod
-/// (`is_needed`), rules that could select any namespace are ignored, unless they isolate their
-/// pods.
+/// Fails if a PodNetworking rule may apply to the pod. If the absent operator needs the
+/// pod (`is_needed`), rules that could select any namespace are ignored, unless they
+/// isolate their pods.
 fn check_rules(
     add: &Add,
     node: &Node,

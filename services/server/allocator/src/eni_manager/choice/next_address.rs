@@ -61,7 +61,8 @@ impl NewPod<'_> {
         })
     }
 
-    /// Returns the command that moves the claim to its next address, if this pod can use that.
+    /// Returns the command that moves the claim to its next address, if this pod can
+    /// use that address.
     fn take_next(&self) -> Option<Command> {
         let claim = self.claim;
         let next = claim.next.as_ref()?;
@@ -78,8 +79,8 @@ impl NewPod<'_> {
         })
     }
 
-    /// Returns the command that starts to change the claim, if the pod's annotations ask for
-    /// another vSwitch or address than an earlier pod's did.
+    /// If the pod's annotations ask for a vSwitch or address that the claim does not have, returns
+    /// the command that sets the claim's next address or ends the claim.
     fn follow_annotations(&self) -> Option<Command> {
         let claim = self.claim;
         let asked = &self.add.pod_request.request.asked;
@@ -101,8 +102,8 @@ impl NewPod<'_> {
         if !may_change {
             return None;
         }
-        // The namespace may already hold the named address under a key. The pod uses that claim
-        // once its own one has ended.
+        // Another claim of the namespace, with a key, may already hold the named address. In that
+        // case, end the pod's own claim, so that the pod uses the other one.
         let keyed = asked.key().map(|key| super::key::name(self.add, key));
         let keyed = keyed.and_then(|name| self.world.view.claim(&name));
         if keyed.is_some_and(|keyed| keyed.id != claim.id) && !addresses.is_empty() {

@@ -26,8 +26,8 @@ pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
         return None;
     }
     if name == held.name {
-        // Interfaces that are allocated together propose no other commands. Their claim gets its
-        // policy from the leader's periodic check instead.
+        // An ADD that allocates several interfaces together cannot propose an extra command. In
+        // that case, the leader's periodic check sets the claim's policy later.
         let is_due = policy != held.policy && held.is_policy_assumed() && add.group.is_none();
         let note = NoteClaim {
             claim: held.id,

@@ -166,7 +166,8 @@ impl EniManagerState {
         out: &mut Vec<Effect>,
     ) -> Option<Box<Add>> {
         let vswitch = choice.vswitch;
-        // A new claim asks for the address that it had before it was deleted.
+        // A re-created claim requests the address that it had before its deletion, so treat that
+        // address as explicitly requested.
         let is_former = |address| {
             let earmark = world.view.earmarks().get(address);
             choice.claim != berth_domain::command::BindClaim::None

@@ -98,8 +98,9 @@ fn now_wall_ms() -> u64 {
     UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as u64
 }
 
-/// Promise: a pod waits for an unapplied object, and for a refused rule or a deletion 30 s at most. Other pods do not, and nobody waits
-/// for a paused object, or again for an old refused rule that a new leader hears of (controls).
+/// Promise: a pod waits until an object that concerns it is applied. It waits at most 30 s for a
+/// refused rule or for a deletion. Controls: other pods do not wait, no pod waits for a paused
+/// object, and a new leader does not restart the wait for an old refused rule.
 #[test]
 fn a_pod_waits_for_its_object() {
     for (kind, state, age_ms, at_first, later) in [

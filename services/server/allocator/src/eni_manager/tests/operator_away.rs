@@ -91,8 +91,8 @@ fn without_operator(concern: Concern, needed_namespace: &str) -> (Play, Allocate
     (play, request)
 }
 
-/// Promise: a pod that a setting may concern waits for the operator, and its error names the command
-/// that starts it. Any other pod starts (the control).
+/// Promise: a pod waits for the operator if a setting may apply to it, and its error names the
+/// command that ends the wait. Control: any other pod starts.
 #[test]
 fn a_pod_waits_until_the_operator_is_dismissed() {
     let (mut play, request) = without_operator(Concern::Nothing, "");

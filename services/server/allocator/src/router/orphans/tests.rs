@@ -279,7 +279,8 @@ fn a_namesake_needs_the_old_address_or_a_new_node() {
 }
 
 /// Promise: neither the calls nor the kubelet of a boot at another IP address free the old boot's
-/// addresses, even under a leader that never saw the old boot. At the old address, each does.
+/// addresses, even under a leader that never saw the old boot. Control: at the old IP address,
+/// either one frees them.
 #[test]
 fn a_clone_ends_nothing() {
     for (address, is_reboot) in [("192.0.2.2", false), ("192.0.2.1", true)] {

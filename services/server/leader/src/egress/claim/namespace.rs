@@ -8,8 +8,9 @@ use berth_domain::version::V13;
 use berthd_facts::{Lookup, NamespaceLookup};
 
 impl ClaimPlanner<'_> {
-    /// Returns true if the claim must select no pod, because its namespace was deleted. The report
-    /// from Kubernetes is preferred to the ledger, which follows it a moment later.
+    /// Returns true if the claim must select no pod, because its namespace was deleted. The
+    /// operator's report takes precedence over the ledger, because the ledger is updated from that
+    /// report a moment later.
     pub(super) fn is_suspended(&self) -> bool {
         let own = self.egress.namespace_uid.as_ref();
         match &self.namespace {
@@ -42,8 +43,9 @@ impl ClaimPlanner<'_> {
         }
     }
 
-    /// Returns true if the pod is known to be in the claim's own namespace. While the operator is
-    /// away, the namespace may have been deleted and created again. `pod` is the report of the pod.
+    /// Returns true if the pod is known to be in the namespace that declared the claim. The name
+    /// alone does not prove that, because the namespace may have been deleted and created again
+    /// while the operator was down. `pod` is the operator's report of the pod.
     pub(super) fn is_in_own_namespace(&self, row: &Allocation, pod: &Lookup) -> bool {
         match pod {
             _ if self.egress.namespace_uid.is_none() => true,

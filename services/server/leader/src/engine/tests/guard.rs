@@ -1,4 +1,4 @@
-//! Nodes and operators that say that the ledger has gone back.
+//! Tests in which nodes or operators show that the ledger has been rolled back.
 
 use super::cluster::{Cluster, run};
 use super::samples::*;
@@ -208,8 +208,8 @@ async fn offer(cluster: &Cluster, copy: Option<&Ledger>) {
     }
 }
 
-/// Promise: a newer copy alone begins a recovery, and is merged before the operator may overwrite
-/// it. Control: a copy that the ledger includes begins none.
+/// Promise: a newer copy is enough to start a recovery, and is merged before the operator may
+/// overwrite it. Control: a copy whose changes the ledger already has starts no recovery.
 #[test]
 fn a_newer_copy_proves_a_rollback() {
     run(async {
@@ -247,8 +247,8 @@ fn a_newer_copy_proves_a_rollback() {
     });
 }
 
-/// Promise: silence does not end a recovery. It needs the operator's offer, and for each silent
-/// node a report from Kubernetes.
+/// Promise: a timeout alone does not end a recovery. The operator must also have offered its copy,
+/// and Kubernetes must report the pods of each silent node.
 #[test]
 fn a_recovery_waits_for_the_operator() {
     run(async {

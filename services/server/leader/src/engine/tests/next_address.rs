@@ -1,4 +1,5 @@
-//! Claims that move, end and come back: one replica with all its actors.
+//! Tests of claims that are moved, ended or created again. They run one replica with
+//! all its actors.
 
 use super::cluster::run;
 use super::provisional::Site;
@@ -12,7 +13,7 @@ use berthd_replica::request::Allocate;
 const KEEP: (&str, &str) = ("berth.io/static-address", "keep");
 const OFFICE: (&str, &str) = ("berth.io/vswitch", "office");
 
-/// Plays the pod db-0 of a StatefulSet. Each of its sandboxes has a name of its own.
+/// Helpers that simulate the pod db-0 of a StatefulSet. Each of its sandboxes has a different name.
 impl Site {
     async fn start_db(&mut self, uid: &str, sandbox: &str, annotations: &[(&str, &str)]) -> String {
         let mut request = Allocate {
@@ -35,7 +36,8 @@ impl Site {
         assert!(released.expect("answered").released);
     }
 
-    /// Changes the StatefulSet's template, and returns the next address of the claim with `address`.
+    /// Changes the StatefulSet's template, and returns the next address of the
+    /// claim with `address`.
     async fn edit_db(&mut self, annotations: &[(&str, &str)], address: &str) -> Option<String> {
         self.template("web", "StatefulSet/db", annotations).await;
         check_page(&self.backend, ClaimId(0))
@@ -68,8 +70,8 @@ fn a_rollout_moves_the_claim() {
     });
 }
 
-/// Promise: a new pod's annotation moves the claim even if the leader has not seen the template, and
-/// a pod that returns to the first vSwitch gets the first address back.
+/// Promise: a new pod's annotation moves the claim even if the leader has not seen the template,
+/// and a pod that returns to the first vSwitch gets the first address back.
 #[test]
 fn a_pod_that_is_faster_than_the_leader_moves_too() {
     run(async {

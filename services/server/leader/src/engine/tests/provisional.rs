@@ -1,4 +1,5 @@
-//! Addresses that pod templates name before any pod has started: one replica with all its actors.
+//! Tests of addresses that pod templates name before any pod has started. They run one replica with
+//! all its actors.
 
 use super::cluster::{Cluster, run};
 use super::samples::*;
@@ -141,7 +142,8 @@ impl Site {
     }
 }
 
-/// Promise: a list is held before its pods exist, and each pod gets the claim that it would have created itself.
+/// Promise: the addresses of a template's list are held before its pods exist, and each pod gets
+/// the claim that it would have created itself.
 #[test]
 fn the_first_pod_shapes_the_claim() {
     run(async {
@@ -170,7 +172,8 @@ fn the_first_pod_shapes_the_claim() {
     });
 }
 
-/// Promise: an address is held although it is warm on a node, or although its claim has just ended with its pod.
+/// Promise: a named address is held even if it is warm on a node, or if its claim has just ended
+/// with its pod.
 #[test]
 fn warm_and_released_addresses_are_held() {
     run(async {
@@ -211,7 +214,8 @@ fn warm_and_released_addresses_are_held() {
     });
 }
 
-/// Promise: a template gets no more than its namespace may have, takes nothing from others, and each refusal has its reason.
+/// Promise: a template holds no more addresses than its namespace may have, and takes none from
+/// others. Each address that cannot be held is reported with the reason.
 #[test]
 fn a_template_stays_within_its_rights() {
     run(async {
@@ -279,7 +283,8 @@ fn a_template_stays_within_its_rights() {
     });
 }
 
-/// Promise: an address that a template or an IPClaim names while another pod has it goes to no ordinary pod afterwards. Control: it does once the name is withdrawn.
+/// Promise: if a template or an IPClaim names an address that another pod has, no ordinary pod gets
+/// that address afterwards. Control: an ordinary pod gets it once nothing names it.
 #[test]
 fn a_busy_address_goes_to_its_namer() {
     run(async {
