@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What a backup contains. The fields appear in JSON output, so they must not be renamed.
+/// Summarizes the ledger in a backup. The field names appear in JSON output, so they must
+/// not be changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupContents {
     /// The time at which the ledger was created, in ms since 1970, or 0 if unknown. It
@@ -21,9 +22,10 @@ pub struct BackupContents {
 impl BackupContents {
     /// Returns true if the user may want this backup instead of `chosen`, even if it is older.
     ///
-    /// Within one ledger, that is so only if `chosen` has no claims, or nothing at all. A backup of
-    /// another ledger only needs to contain more. The reason is that a new installation is never
-    /// quite empty, because Kubernetes' own pods get addresses at once.
+    /// This backup must have more claims than `chosen`, or as many claims and more allocations. If
+    /// both are backups of the same ledger, `chosen` must also lack all claims, or be entirely
+    /// empty. That condition does not apply to a backup of another ledger, because a new
+    /// installation is never quite empty: Kubernetes' own pods get addresses at once.
     pub fn has_data_missing_from(&self, chosen: &Self) -> bool {
         let has_more = (self.claims, self.allocations) > (chosen.claims, chosen.allocations);
         let is_chosen_empty = chosen.claims == 0 && (self.claims > 0 || chosen.allocations == 0);

@@ -1,5 +1,6 @@
 //! Converts Namespaces into reports. The servers need their labels, because selectors can match
-//! pods by namespace. They need their UIDs, so that a new namespace inherits no egress claim.
+//! pods by namespace. The servers also need each namespace's UID, so that a new namespace does not
+//! inherit the egress claims of a deleted one with the same name.
 
 use berth_proto::v1::NamespaceFact;
 use berth_proto::v1::facts_report::Report;

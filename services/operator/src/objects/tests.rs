@@ -337,7 +337,9 @@ fn a_pod_template_names_its_claim() {
     assert_eq!(Vec::from_iter(fact.pod_annotations.into_values()), ["bank"]);
 }
 
-/// Promise: a template names its address while it can still start a pod that needs one: in a running Job or a stopped machine, but not in a finished Job or on the host's network.
+/// Promise: a pod template's address is reported while the template can still start a pod that
+/// needs it. That is true of an unfinished Job and a stopped virtual machine, but not of a finished
+/// Job or a template that uses the host's network.
 #[test]
 fn only_a_template_with_a_future_names_an_address() {
     let object = |condition: &str, status: &str, host_network: bool| {

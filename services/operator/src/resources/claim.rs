@@ -1,9 +1,9 @@
 //! Applies `IPClaim` objects. Each object declares a claim, which is a static address that stays
 //! reserved for as long as the object exists.
 //!
-//! If the object names another address than its claim has, that becomes the claim's next address,
-//! which a new pod takes. Only a claim that a pod has just created, before the operator could apply
-//! the object, is replaced at once.
+//! If the object names an address that its claim does not have, that address becomes the claim's
+//! next address. The claim switches to it when a new pod starts. A claim is replaced at once only
+//! if a pod has just created it, before the operator could apply the object.
 
 pub(super) mod changes;
 mod egress;
@@ -30,8 +30,8 @@ use super::spec::{Problem, Row, Spec, Target, Versions, ranges, texts};
 /// The release policy of a claim that an IPClaim declares. With any other policy, Berth could
 /// release the address while the IPClaim still exists.
 const POLICY: &str = "never";
-/// The keys under which a row's settings and an object's status show a pending change of the claim.
-/// They are absent while no change is pending.
+/// The keys in a row's settings that show a pending move or a pending end of the claim. They are
+/// absent while no change is pending. The object's status also shows the next addresses.
 const NEXT_ADDRESSES: &str = "nextAddresses";
 pub(super) const IS_ENDING: &str = "isEnding";
 
@@ -124,7 +124,8 @@ impl Spec for IpClaim {
         }
         // Set the release policy to "never". If a pod created the claim, this request also makes
         // the object its owner. That prevents later edits of the object from replacing the claim.
-        // It also withdraws the request to end the claim that an earlier object has left.
+        // If an earlier IPClaim was deleted while the pod ran, the claim is marked to end with that
+        // pod. This request removes that mark too.
         if !at.is_owner || settings["policy"] != POLICY || settings[IS_ENDING] == true {
             self.keep(at).await?;
         }

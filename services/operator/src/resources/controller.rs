@@ -328,7 +328,7 @@ impl<'a, S: Spec> Controller<'a, S> {
                     if since.elapsed() < self.context.finalizer_limit {
                         return self.report(object, &problem.into(), None).await;
                     }
-                    // A claim that ends with its pod is no orphan.
+                    // Don't warn if the ledger will delete the claim when its pod ends.
                     if !self.is_ending(object).await.unwrap_or(false) {
                         let why = format!("The operator could not delete it: {}", problem.message);
                         self.report_orphan(object, &why).await;
@@ -339,7 +339,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         self.resources.set_finalizer(object, false).await
     }
 
-    /// Returns true if the ledger has recorded the object's deletion, and will carry it out itself.
+    /// Returns true if the ledger has recorded the object's deletion, and will delete the claim
+    /// when its pod ends.
     async fn is_ending(&mut self, object: &DynamicObject) -> Result<bool, Problem> {
         if !S::KIND.holds_addresses() {
             return Ok(false);

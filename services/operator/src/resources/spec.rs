@@ -74,7 +74,8 @@ pub(super) trait Spec: DeserializeOwned {
 
     async fn delete(&self, at: &Target) -> Result<(), Error>;
 
-    /// Withdraws a request to delete the row, which the ledger records while the row is in use.
+    /// Withdraws a pending deletion of the row. The ledger records such a deletion if the row is
+    /// still in use when its object is deleted.
     async fn keep(&self, _at: &Target<'_>) -> Result<(), Error> {
         Ok(())
     }

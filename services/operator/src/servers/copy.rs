@@ -47,7 +47,7 @@ const PROBLEM: &str = "problem";
 /// The key under which the nodes' last known addresses are stored. It is in the first Secret of the
 /// copy.
 const NODES: &str = "nodes";
-/// The key under which each Secret has its part of the copy.
+/// The key under which each Secret stores its part of the copy.
 const PART: &str = "part";
 const IS_FOREIGN: &str = "Kubernetes' copy of the claims and settings belongs to another installation, or to a cluster that has \
     replaced these servers, so the operator neither updates that copy nor rebuilds from it. To go back to that ledger, run `kubectl berth \

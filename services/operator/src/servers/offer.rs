@@ -1,5 +1,6 @@
-//! Sends what Kubernetes knows about the ledger to servers that have lost data: the copy of the
-//! claims and settings, and the generated IPClaims that may be newer than that copy.
+//! Helps servers that have lost data to get their claims back. This module sends them the copy of
+//! the claims and settings that is stored in Kubernetes. It also sends the generated IPClaims,
+//! which may be newer than that copy.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,14 +21,16 @@ use super::copy::{self, ANSWER_WITHIN, ASK_EVERY, Manifest};
 use crate::resources::{Kind, Resources, created_wall_ms};
 use crate::runner::{Runner, TaskError};
 
-/// The most bytes of a part, and the most claims, in one message. The servers accept 896 KiB.
+/// The limits for one message: how many bytes of the copy it carries, and how many claims. The
+/// servers accept messages of up to 896 KiB.
 const PIECE_BYTES: usize = 512 * 1024;
 const CLAIMS_PER_MESSAGE: usize = 1_000;
-/// How long the servers may take to merge. They continue where they stopped at the next attempt.
+/// How long the servers may take to merge the copy. After a timeout, the next attempt continues
+/// where they stopped.
 const MERGE_WITHIN: Duration = Duration::from_secs(120);
 
-/// Answers each recovery, for an operator that keeps no copy. Otherwise the task that updates the
-/// copy does that.
+/// Sends the generated IPClaims whenever the servers begin a recovery. This task runs only in an
+/// operator that keeps no copy of the ledger. In other operators, [`copy::keep`] sends them.
 pub(super) async fn answer_recoveries(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
     let task = runner.task("give the generated IPClaims to a recovery");
     let task = task.at_most_every(ASK_EVERY).every(ASK_EVERY);
@@ -42,9 +45,11 @@ pub(super) async fn send_if_wanted(apis: &Apis, berth: &Client) -> Result<(), Ta
     Ok(())
 }
 
-/// Returns true if the ledger lacked nothing when it was at `read_revision`. Only then does a claim
-/// that was missing count as deleted. `newest_id` is the highest ID of such a claim.
-/// An ID is at least the revision that created the claim.
+/// Returns true if the ledger had lost no data when its claims were read at `read_revision`. Only
+/// then does a missing claim count as deleted.
+///
+/// `newest_id` is the highest ID among the missing claims. A claim's ID is at least the revision
+/// that created it, so an ID above the ledger's revision suggests that data was lost.
 pub async fn was_ledger_complete(
     apis: &Apis,
     berth: &Client,
@@ -56,7 +61,8 @@ pub async fn was_ledger_complete(
         return Ok(false);
     }
     if newest_id > compared.revision {
-        // The servers begin a recovery now, unless the object is from an earlier installation.
+        // Offer the generated IPClaims. That makes the servers begin a recovery, unless the objects
+        // are left over from an earlier installation.
         send(apis, berth, false).await?;
     }
     let now = berth.get_recovery(GetRecoveryRequest::default()).await?;
@@ -82,8 +88,8 @@ async fn compare(apis: &Apis, berth: &Client) -> Result<CopyLedgerResponse, Task
 /// servers have merged them.
 pub(super) async fn send(apis: &Apis, berth: &Client, is_behind: bool) -> Result<(), TaskError> {
     // An administrator who wants an older state removes the current copy while the servers are
-    // stopped, so read it only now that they have answered. `kubectl berth restore` keeps the
-    // removed copy as the previous one.
+    // stopped. So read the manifest only now, after the servers have answered.
+    // `kubectl berth restore` keeps the removed copy as the previous one.
     let manifest = Manifest::read(apis).await?;
     let is_dismissed = apis.keeps_copy && manifest.copy(CURRENT).is_none();
     let copy = manifest.copy(if is_dismissed { PREVIOUS } else { CURRENT });
@@ -115,7 +121,8 @@ pub(super) async fn send(apis: &Apis, berth: &Client, is_behind: bool) -> Result
     Ok(())
 }
 
-/// Reads the copy's Secrets into messages. The servers check them, and report a missing one.
+/// Reads the copy's Secrets into messages. A missing Secret is skipped here, because the servers
+/// verify each part and report the damage.
 async fn read_parts(apis: &Apis, copy: &LedgerCopy) -> Result<Vec<MergeCopyRequest>, TaskError> {
     let mut messages = Vec::new();
     for number in 0..copy.digests.len() {
@@ -129,9 +136,9 @@ async fn read_parts(apis: &Apis, copy: &LedgerCopy) -> Result<Vec<MergeCopyReque
     Ok(messages)
 }
 
-/// Returns the claim that a generated IPClaim shows. Returns `None` for any other object, for one
-/// that is being deleted, and for the claim of a template or virtual machine, whose full name the
-/// object does not show.
+/// Returns the claim that a generated IPClaim shows. Returns `None` if the object is not generated,
+/// or is being deleted. Also returns `None` for the claim of a template or virtual machine, because
+/// the object does not contain such a claim's full name.
 fn shown_claim(cluster: &str, object: &DynamicObject) -> Option<ShownClaim> {
     let id = generated_claim::id(&object.name_any())?;
     let spec = &object.data["spec"];
@@ -160,8 +167,8 @@ mod tests {
 
     use super::*;
 
-    /// Promise: a generated IPClaim names its claim. One whose spec was edited, or that has no
-    /// status from the operator, names none.
+    /// Promise: a generated IPClaim is offered under its claim's name. It is not offered if its
+    /// spec was edited, or if the operator has not written its status.
     #[test]
     fn only_intact_objects_are_offered() {
         let shown = |name: &str, spec, addresses| {

@@ -125,7 +125,7 @@ pub async fn take(
             apis.report(set, "Rebuilding", &note).await;
         }
         Step::ConfirmNodes => {
-            // The confirmation ends the recovery, so the generated IPClaims must get there first.
+            // The confirmation ends the recovery, so send the generated IPClaims first.
             offer::send_if_wanted(apis, berth).await?;
             let request = ConfirmNodeRequest {
                 change: change("every Node of Kubernetes has reported"),

@@ -91,8 +91,8 @@ fn of_difference(node: &NodeName, difference: &Difference) -> Finding {
     Finding::new(reason, Subject::holder(row), message).with_detail(interface)
 }
 
-/// Reports the addresses that are kept for each boot that a boot at another IP address has
-/// displaced.
+/// Returns a finding for each old boot of the node whose addresses Berth still keeps. Berth keeps
+/// them if the node has booted at another IP address, because the new machine may be a clone.
 fn of_displaced_boots(ledger: &Ledger, node: &Node) -> Vec<Finding> {
     let mut kept = BTreeMap::<&BootId, Vec<IpAddr>>::new();
     for row in ledger.displaced_allocations(node.id) {

@@ -10,7 +10,8 @@ use berthd_leader::Backend;
 use berthd_leader::named_addresses::clusters_honouring_peers;
 use std::collections::BTreeMap;
 
-/// Returns one finding for each such workload, however long its list is.
+/// Returns one finding for each workload that names addresses which Berth cannot hold. The finding
+/// explains the first such address, and counts the others.
 pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let facts = backend.reads.facts();
     let honouring = clusters_honouring_peers(backend);

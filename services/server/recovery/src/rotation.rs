@@ -144,11 +144,13 @@ impl Rotation {
         file.map_err(archive::Error::disk("create", &self.partial))
     }
 
-    /// Removes the history from older backups, as far as they do not need it or the disk is short
-    /// of space. Returns false if the new backup must do without the history too.
+    /// Removes the history from the older backups that no longer need it. If the disk is
+    /// short of space, removes it from further backups. Returns true if the new backup may
+    /// include the history.
     ///
-    /// That happens only on the disk of the data directory. Losing that disk loses the backups
-    /// anyway, and copies of the history must not take the space that the server needs.
+    /// The result is false only if the backups are on the data directory's disk. Losing that disk
+    /// loses the backups anyway, and copies of the history must not take the space that the server
+    /// needs for its own data.
     async fn trim_older(&self, older: &Older, kept: &[Name], source: &Source) -> bool {
         // The releases of older cluster versions cannot read a backup without a history.
         if !source.is_compact {

@@ -176,8 +176,9 @@ async fn backups_are_made_pruned_and_restorable() {
     assert_eq!(plan["allocations_kept"], 1);
 }
 
-/// Promise: a server that is set up again, or whose disk is reverted, deletes no backup of the ledger that was lost. It has the same
-/// name and cluster id as before. The control: it deletes its own.
+/// Promise: a server that is set up again, or whose disk is reverted, deletes no backup of the lost
+/// ledger, although it has the same name and cluster id as before. Control: the server still
+/// deletes the backups of its current ledger.
 #[tokio::test]
 async fn the_backups_of_a_lost_ledger_stay() {
     let (data, folder) = (directory(), directory());
@@ -232,8 +233,9 @@ async fn the_backups_of_a_lost_ledger_stay() {
     assert!(warning.contains(&name.to_string()), "{warning}");
 }
 
-/// Promise: without a setting, a server keeps backups in its data directory. The cluster version does not rise until there is one, and
-/// the last one from before the rise is never deleted. The control: later ones are.
+/// Promise: by default, a server keeps backups in its data directory. The cluster version does not
+/// rise until a backup exists, and the last backup from before the rise is never deleted. Control:
+/// later backups are deleted.
 #[tokio::test]
 async fn a_backup_from_before_the_upgrade_is_made_and_kept() {
     let data = directory();
@@ -323,7 +325,8 @@ async fn a_failure_keeps_the_old_backups_and_shows_in_the_age() {
     assert!(!is_reported(&berthd, "BackupStale").await);
 }
 
-/// Promise: settings that could make no backup, or that mix backups with the data, are refused with the remedy.
+/// Promise: settings that could make no backup, or that mix backups with the data, are refused with
+/// a message that says what to change.
 #[test]
 fn useless_settings_are_refused() {
     let data = directory();

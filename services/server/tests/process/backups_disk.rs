@@ -19,8 +19,8 @@ impl Drop for Disk {
     }
 }
 
-/// Promise: if the data directory's disk has no room for a copy of the history, the ledger is still backed up. The control: with room,
-/// the backup has the history.
+/// Promise: if the data directory's disk has no room for a copy of the history, the ledger is still
+/// backed up. Control: if there is room, the backup includes the history.
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_full_data_disk_gets_backups_without_the_history() {

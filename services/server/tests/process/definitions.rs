@@ -119,9 +119,10 @@ async fn ranges_hold() {
     assert_eq!(site.warnings().await, "");
 }
 
-/// Promise: in an administrator's vSwitch, a claim from before the network's first ADD starts no pod
-/// outside the range. Moving that claim, a new claim and a template's slot all keep to the range.
-/// Control: a claim that a pod has used is still served after the range is edited.
+/// Promise: in a vSwitch that an administrator has created, no pod starts outside its network's
+/// range, even if its claim was created before the network's first ADD. A moved claim, a new claim
+/// and a template's slot all get addresses within the range. Control: a claim that a pod has used
+/// keeps working after the range is edited.
 #[tokio::test]
 async fn claims_keep_to_the_range() {
     const RANGE: (&str, &str) = ("10.0.3.0/24", "10.0.3.100-102");

@@ -215,8 +215,8 @@ async fn without_fresh_facts_ordinary_pods_start() {
     assert!(!is_foretold, "{findings:?}");
 }
 
-/// Promise: a restarted server waits for the operator that it had, however long that takes. After the operator's dismissal, the same
-/// pod starts (the control).
+/// Promise: after a server's restart, a pod waits for the operator's reports, however long that
+/// takes. Control: the same pod starts after the operator is dismissed.
 #[tokio::test]
 async fn the_operator_is_expected_until_it_is_dismissed() {
     let directory = directory();
@@ -228,7 +228,7 @@ async fn the_operator_is_expected_until_it_is_dismissed() {
     let synced = Report::Synced(v1::FactsSynced {});
     source.say(pod("plain", "")).await.expect("taken");
     source.say(synced).await.expect("taken");
-    // The log is ordered, so the operator's record is stored once this later ADD is.
+    // The log is ordered. Once this ADD is stored, the earlier record of the operator is too.
     let mut allocator = berthd.allocator().await;
     allocator.allocate(add("plain")).await.expect("an address");
     berthd.kill();

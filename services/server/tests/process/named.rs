@@ -208,7 +208,8 @@ async fn a_name_keeps_its_listed_address() {
     }
 }
 
-/// Promise: a server holds a template's address in both IP families, and reports an address that it cannot hold. A new claim takes both addresses over.
+/// Promise: a server holds the IPv4 and IPv6 addresses that a pod template names, and reports an
+/// address that it cannot hold. A new claim takes over both held addresses.
 #[tokio::test]
 async fn a_template_holds_its_address() {
     let (mut site, mut source) = multus::site().await;

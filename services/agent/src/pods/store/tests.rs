@@ -178,7 +178,8 @@ fn the_folder_of_0_8_0_opens() {
     assert_eq!(block.first_port..=block.last_port, 1_024..=3_039);
 }
 
-/// Promise: so does a state folder of release 0.9.0, with the hosts that its egress claim leaves out.
+/// Promise: a state folder of release 0.9.0 can be opened, and its egress claim keeps the list
+/// of excepted destinations.
 #[test]
 fn the_folder_of_0_9_0_opens() {
     open_recorded_folder("ae18d6b2");

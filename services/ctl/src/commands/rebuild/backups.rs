@@ -15,7 +15,8 @@ use crate::kubernetes::node::Node;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::{items, name};
 
-/// Where a helper pod must run, and what it must mount, to read a backup.
+/// A place in which backups are stored. It determines on which node a helper pod must run to read
+/// them, and which volume that pod must mount.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Place {
     /// S3 or a shared volume, which every node can read.
@@ -26,8 +27,8 @@ pub enum Place {
     /// The folder `backups` on a server's PersistentVolume.
     Volume {
         name: String,
-        /// The hostname label of the node on which a server has mounted the volume. No other node
-        /// can mount it meanwhile.
+        /// The hostname label of the node on which a server has mounted the volume. The helper pod
+        /// must run there, because no other node can mount the volume at the same time.
         mounted_on: Option<String>,
     },
 }
@@ -39,7 +40,8 @@ pub struct Backup {
     pub saved_wall_ms: u64,
     pub revision: u64,
     pub cluster_id: String,
-    /// `None` if the file cannot be read, or if the servers' release does not report this.
+    /// A summary of the backup's ledger. `None` if the file cannot be read, or if the servers run a
+    /// release that does not report it.
     pub contents: Option<BackupContents>,
     #[serde(skip)]
     pub place: Place,
@@ -110,7 +112,8 @@ pub fn location(servers: &Servers) -> Result<&str, Error> {
     })
 }
 
-/// Returns the places to search for backups. `nodes` and `volumes` replace the default choice.
+/// Returns the places to search for backups. If the user has named `nodes` or `volumes`, only
+/// those are searched.
 pub fn places(
     servers: &Servers,
     nodes: &[String],
@@ -175,8 +178,9 @@ fn places_on_nodes(servers: &Servers, named: &[String]) -> Result<Vec<Place>, Er
         .collect())
 }
 
-/// By default, only the servers' present volumes are searched. An earlier one could be in a zone
-/// without nodes, where a helper pod would never start.
+/// Returns the PersistentVolumes to search for backups: the `named` ones, or else those that the
+/// servers use now. A volume that a server used earlier is skipped by default. It could be in a
+/// zone without nodes, where a helper pod would never start.
 fn places_on_volumes(servers: &Servers, named: &[String]) -> Result<Vec<Place>, Error> {
     let all = volumes::all(servers)?;
     let is_known = |name: &&String| all.iter().any(|volume| volume.name == **name);
@@ -190,7 +194,8 @@ fn places_on_volumes(servers: &Servers, named: &[String]) -> Result<Vec<Place>, 
         if !named.is_empty() {
             return named.contains(&volume.name);
         }
-        // An interrupted run may have deleted the claim of the volume that it had chosen.
+        // Also search the volume that an interrupted run had chosen. That run may have deleted its
+        // PersistentVolumeClaim, so the volume no longer counts as in use.
         let survivor = Some(volume.name.clone());
         volume.is_in_use || servers.progress == Some(Progress::Stopped { survivor })
     };

@@ -240,8 +240,9 @@ impl Restore {
         }
     }
 
-    /// Returns `newest`, unless another backup has data that it lacks. Only the user knows which of
-    /// the two is right. So the other one is then proposed, and `--yes` does not confirm it.
+    /// Returns `newest`, unless another backup has data that `newest` lacks. In that case, returns
+    /// the other backup as a proposal. Only the user knows which of the two is right, so with
+    /// `--yes` this function fails instead.
     fn prefer_data<'a>(
         &self,
         newest: &'a Backup,
@@ -353,7 +354,8 @@ mod tests {
     }
 
     /// Promise: a restore proposes a backup with data instead of a newer empty one, and refuses to
-    /// choose between them without asking. Controls: it takes an ordinary newest backup, and a named one.
+    /// choose between them without asking. Controls: it accepts the newest backup if that has data,
+    /// and any backup that the user names.
     #[test]
     fn an_empty_backup_is_not_restored_without_asking() {
         let mut unattended = Restore::default();

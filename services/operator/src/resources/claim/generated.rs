@@ -47,7 +47,8 @@ use crate::servers::was_ledger_complete;
 /// generated objects for user-written ones.
 const CLUSTER_VERSION_MIN: u32 = 11;
 /// How often to retry freeing a claim whose IPClaim was deleted while a pod still uses the address.
-/// The ledger has recorded the request, so this only decides how soon the object disappears.
+/// The ledger records the deletion and ends the claim with its pod, so this interval only decides
+/// how soon the IPClaim disappears afterwards.
 const RETRY_DELETE_EVERY: Duration = Duration::from_secs(2);
 /// How long to wait before retrying a namespace that refused a new object. Claims outlive their
 /// namespaces, so the namespace may be gone for good.
@@ -277,7 +278,8 @@ impl Generator<'_> {
     }
 
     /// Postpones the queued objects whose claims are missing, unless the ledger is known to be
-    /// complete. A ledger that has gone back in time lacks claims that nobody has deleted.
+    /// complete. If the servers' disks were reverted, the ledger lacks claims that nobody has
+    /// deleted, and their objects must stay.
     async fn postpone_lost_claims(&mut self, store: &Store<CompactObject>) {
         let missing = Vec::from_iter(self.due.iter().filter_map(|key| {
             let id = generated_claim::id(key.name())?;
@@ -293,7 +295,8 @@ impl Generator<'_> {
             return;
         };
         let Context { apis, berth, .. } = self.context;
-        // The task that sends the copy makes the same requests, and reports their errors.
+        // An error is not reported here. The task that offers the ledger's copy to the servers
+        // makes the same requests, and reports their errors.
         let is_complete = was_ledger_complete(apis, berth, revision, newest_id).await;
         if !is_complete.unwrap_or(false) {
             for (key, _) in missing {
@@ -329,7 +332,8 @@ impl Generator<'_> {
                 self.failed.insert(key.clone());
                 Ok(())
             }
-            // The generator gives each of its objects a status, so a user has created this one.
+            // The generator writes a status into each object that it creates. An object without one
+            // was therefore created by a user, who wants its claim back.
             (Some(object), _) if is_new(&object) && self.has_lost_claim(key).await? => {
                 self.restore(key, &object).await
             }

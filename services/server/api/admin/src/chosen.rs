@@ -79,8 +79,8 @@ impl AdminService {
     }
 }
 
-/// Returns the ranges of the vSwitch's CNI networks, from which a claim that requests no address
-/// gets one. An empty result means that any address may be chosen.
+/// Returns the ranges of the vSwitch's CNI networks. A claim that requests no particular address
+/// gets one from these ranges. An empty result means that any address may be chosen.
 pub(super) fn defined_ranges(vswitch: &VSwitch) -> Vec<AddressRange> {
     vswitch.ranges_for_claim(&[])
 }

@@ -50,8 +50,9 @@ pub(super) async fn make_way_for_ip_claim(
     end(service, caller, change, claims).await
 }
 
-/// Makes room for the claim `name` to move to the addresses in `ranges`. A pod template of the same
-/// namespace may name such an address too, and so hold it in a claim that no pod has used.
+/// Makes room for the claim `name` to move to the addresses in `ranges`. If a pod template in the
+/// same namespace names such an address too, Berth holds it in a provisional claim, which no pod
+/// has used. This deletes those provisional claims.
 pub(super) async fn make_way_for_move(
     service: &AdminService,
     caller: &Caller,

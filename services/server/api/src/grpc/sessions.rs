@@ -129,8 +129,8 @@ impl Sessions for SessionsService {
         let boot = caller.boot_note(&node, &renewal.boot, BootCall::Session);
         let mut renewed = self.backend.sessions.renew(renewal).await?;
         if boot.is_some() {
-            // The machine's IP address may have changed. If this fails, the next renewal tries
-            // again.
+            // Record the machine's IP address, which may have changed. If that fails, the next
+            // renewal tries again.
             let registration = self.backend.registration.clone();
             tokio::spawn(async move { registration.record_boot(boot).await });
         }

@@ -401,8 +401,9 @@ impl Comparison<'_> {
         )
     }
 
-    /// Returns the advice for giving the pod's claim another address. `flags` are those of
-    /// `berthctl claim move`, and `source` is what asks for the other address.
+    /// Returns the advice for giving the pod's claim another address. `flags` are the flags to
+    /// suggest for `berthctl claim move`. `source` is the setting that requests the other address,
+    /// such as an annotation.
     fn move_advice(&self, claim: &Claim, source: &Source, flags: &str) -> String {
         let restart = self.restart_advice();
         let is_declared = self.facts.is_declared(&claim.name);

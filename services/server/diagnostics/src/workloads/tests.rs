@@ -227,8 +227,8 @@ fn an_unreported_kind_is_not_gone() {
     assert_eq!(world.orphaned_by(SETTLED_AFTER_MS), None);
 }
 
-/// Promise: an egress claim is an orphan while it is suspended, even if a namespace has its name.
-/// The late suspension of an earlier namespace does not make it one.
+/// Promise: a suspended egress claim is reported as an orphan. It is not reported if the command to
+/// suspend it arrives late, and names an earlier namespace's UID.
 #[test]
 fn a_suspended_egress_claim_is_an_orphan() {
     use berth_domain::command::{CreateClaim, EgressChange, SetEgress};

@@ -1,6 +1,7 @@
 //! Indexes the pods and pod templates whose annotations name an address or a claim's key.
 //!
-//! The index is updated with each report, so its cost does not depend on the other objects.
+//! Each report updates only its own object's entries, so the cost of a report does not depend on
+//! the number of other objects.
 
 use super::Facts;
 use super::list::List;
@@ -49,7 +50,8 @@ pub struct NamespaceNamers {
 enum Term {
     Address(IpAddr),
     Key(String),
-    /// A list for several pods. Its addresses are not indexed, because it may have billions.
+    /// Stands for any address list that covers several pods. Such a list's addresses are not
+    /// indexed one by one, because there may be billions.
     List,
 }
 
@@ -199,7 +201,8 @@ impl Namers {
     }
 }
 
-/// Returns the owner that a workload's pods have, as far as rules can tell owners apart: by kind.
+/// Returns the owner that the workload's pods will have. Only the owner's kind is exact, which is
+/// enough because rules match owners only by kind.
 fn pod_owner(workload: &str) -> String {
     match split(workload) {
         ("CronJob", name) => format!("Job/{name}"),

@@ -1,9 +1,9 @@
-//! Tells a namespace from an earlier one with the same name.
+//! Looks up namespace UIDs, which distinguish a namespace from a deleted one with the same name.
 
 use super::{Facts, OPERATOR_EPOCH_MIN};
 use berth_domain::id::{ClusterName, Namespace, NamespaceUid};
 
-/// What Kubernetes reports about the namespace with a given name.
+/// The result of looking up a namespace by its name in the reports from Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NamespaceLookup {
     /// There is no usable report, or the report has no UID.

@@ -3,9 +3,9 @@
 //! While reports are expected but missing, pods that may be static wait. No timer ends that wait.
 //! It ends with the next report, or when an administrator dismisses the operator.
 //!
-//! The ledger records the expectation, so that it survives a change of leader. A leader follows
-//! that record until it hears from a reporter or an administrator itself. From then on, it keeps
-//! the record up to date.
+//! The ledger records which reporter is expected, so that the wait survives a change of leader. A
+//! new leader uses that record until it receives a report or a dismissal itself. From then on, the
+//! leader's own state counts, and the leader updates the record to match.
 
 use super::{Cluster, FRESH_MS, Facts, OPERATOR_EPOCH_MIN, invalid};
 use berth_domain::command::Command;
@@ -21,7 +21,7 @@ mod tests;
 /// The most namespaces of admission webhooks that are recorded for one cluster.
 const NEEDED_NAMESPACES_MAX: usize = 64;
 
-/// Who is expected to report one cluster's state.
+/// Records which kind of reporter is expected to report one Kubernetes cluster's state.
 #[derive(Default)]
 pub(super) struct Expectation {
     kind: Option<ReporterKind>,
@@ -32,15 +32,17 @@ pub(super) struct Expectation {
     since_ms: u64,
 }
 
-/// Where an [`Expectation`] comes from, which determines whether it overrides the ledger's record.
+/// The origin of an [`Expectation`]. It determines whether the expectation overrides
+/// the ledger's record.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Origin {
-    /// It mirrors the ledger's record.
+    /// The expectation is a copy of the ledger's record.
     #[default]
     Ledger,
-    /// It is from before cluster version 13, and applies unless the ledger has a record.
+    /// The cluster had a reporter before cluster version 13, when the ledger could not record that.
+    /// The expectation applies unless the ledger has a record.
     Inherited,
-    /// This leader has heard from a reporter or an administrator.
+    /// This leader has received a report or a dismissal, which overrides the ledger's record.
     ThisLeader,
     /// A load test's stream has closed. The test may be reconnecting, but needs no record.
     EndedLoadTest,
@@ -137,9 +139,9 @@ impl Cluster {
 // === impl Facts ===
 
 impl Facts {
-    /// Compares the expected reporters with the ledger's records. Takes over the records of
-    /// clusters that this leader has not heard from. For the others, returns the commands that
-    /// bring the ledger up to date.
+    /// Compares the expected reporters with the ledger's records. If this leader has received
+    /// neither a report nor a dismissal for a cluster, it adopts the ledger's record. For the other
+    /// clusters, returns the commands that bring the ledger up to date.
     pub fn sync_reporters(&self, recorded: &BTreeMap<ClusterName, Arc<Reporter>>) -> Vec<Command> {
         let now_ms = self.now_ms();
         let mut state = self.state();
@@ -164,7 +166,8 @@ impl Facts {
             }
             match (known.expected.origin, row) {
                 (Origin::Ledger, _) | (Origin::Inherited, Some(_)) => known.expected.follow(row),
-                // The administrator's own call records a dismissal, so that the history names them.
+                // The administrator's call writes the dismissal to the ledger itself, so that the
+                // history shows who dismissed the operator.
                 _ if known.expected.is_dismissed() => {}
                 _ => {
                     known.update_needed_namespaces();
@@ -227,8 +230,9 @@ impl Facts {
         known.is_some_and(|known| known.expected.is_dismissed())
     }
 
-    /// Returns how long the cluster's reporter has been silent at least, if that is longer than a
-    /// restart or a change of leader takes. A manual report counts until it is stale.
+    /// Returns a lower bound for how long the cluster's reporter has been silent. Returns `None` if
+    /// a restart or a change of leader could explain the silence. A manual reporter counts as away
+    /// only once its last report is stale.
     pub fn away_ms(&self, cluster: &ClusterName) -> Option<u64> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -253,9 +257,9 @@ impl Facts {
         self.is_awaited(cluster) || expects_operator && !is_live()
     }
 
-    /// Returns true if the operator may be unable to start without this pod. Such a pod belongs to
-    /// the cluster's DNS, through which the operator may find the servers. Or it is in the
-    /// namespace of an admission webhook that must admit the operator's pod.
+    /// Returns true if the operator may be unable to start without this pod. There are two kinds of
+    /// such pods: the cluster's DNS pods, which the operator may need to find the servers, and the
+    /// pods in the namespace of an admission webhook that must admit the operator's pod.
     pub fn is_needed_by_operator(&self, cluster: &ClusterName, pod: &PodIdentity) -> bool {
         let is_dns = pod.namespace.as_str() == "kube-system" && pod.name.as_str().contains("dns");
         let state = self.state();

@@ -22,7 +22,7 @@ struct Listed {
     revision: u64,
     cluster_id: String,
     server: String,
-    /// `None` if the file is damaged or cannot be read.
+    /// A summary of the backup's ledger. `None` if the file is damaged or cannot be read.
     contents: Option<BackupContents>,
 }
 
@@ -154,8 +154,9 @@ impl LocalFile {
         Ok(None)
     }
 
-    /// Returns a warning if `backup` has no claims, and a backup beside it has data that it lacks.
-    /// The newest file in a folder is such a backup if a new installation has made it.
+    /// Returns a warning if `backup` has no claims, and another backup in the same folder has more
+    /// data. This happens if the user picks the newest file, and a new installation has made that
+    /// file after the old ledger was lost.
     pub fn warning_if_empty(&self, backup: &Backup) -> Option<String> {
         if backup.ledger.claims_len() > 0 {
             return None;

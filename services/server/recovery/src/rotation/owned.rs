@@ -1,7 +1,8 @@
 //! Decides which backups a rotation may delete.
 //!
-//! A file name cannot decide that. A server that is set up again after a loss has the same cluster
-//! id and server name as before, but another ledger. So each backup's outline is read.
+//! The file name is not enough to decide that. A server that is set up again after a loss has the
+//! same cluster id and server name as before, but another ledger. So this module reads the
+//! beginning of each backup, which identifies its ledger.
 
 use crate::archive::{Archive, Name};
 use berth_domain::Ledger;
@@ -11,8 +12,8 @@ use berthd_replica::backup::{Outline, Source};
 use berthd_replica::failure::Failure;
 use tracing::{debug, warn};
 
-/// The release that makes a backup, and the cluster version of its ledger. An upgrade changes one
-/// after the other.
+/// A stage of an upgrade: the release that made a backup, and the cluster version of its ledger. An
+/// upgrade changes the release first, and the cluster version later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stage {
     release: String,
@@ -23,7 +24,7 @@ pub struct Stage {
 #[derive(Clone, Debug)]
 pub struct Owned {
     pub name: Name,
-    /// `None` if the file is damaged.
+    /// The stage at which the backup was made. `None` if the file is damaged.
     pub stage: Option<Stage>,
 }
 
@@ -72,8 +73,9 @@ pub async fn find_owned(
     Ok(owned)
 }
 
-/// Returns true if the ledger in `source` has developed from the backup's ledger. Besides another
-/// installation, this excludes the changes that were lost when the servers' disks were reverted.
+/// Returns true if the backup holds an earlier state of the ledger in `source`. That is false for a
+/// backup of another installation. It is also false for a backup with changes that the ledger lost
+/// when the servers' disks were reverted.
 async fn is_earlier_state(outline: &Outline, source: &Source) -> Result<bool, Failure> {
     if outline.cluster.founded_wall_ms != source.ledger.position().founded_wall_ms {
         return Ok(false);
@@ -102,8 +104,8 @@ pub fn last_before_upgrades(backups: &[Owned], current: &Stage) -> Vec<Name> {
 mod tests {
     use super::*;
 
-    /// Promise: the last backup of each earlier release and cluster version is kept. Controls: older
-    /// ones, current ones and damaged ones are not.
+    /// Promise: the last backup of each earlier release and cluster version is kept. Controls:
+    /// older backups, backups of the current stage and damaged backups are not protected.
     #[test]
     fn the_last_backup_before_each_upgrade_is_kept() {
         let stage = |release: &str, version| Stage {

@@ -1,4 +1,5 @@
-//! Reads what identifies a backup, without building its ledger or reading its history.
+//! Reads a backup's header and a summary of its ledger, without building the ledger or
+//! reading the history.
 
 use super::frame::FrameReader;
 use super::{Error, LedgerPart};
@@ -8,7 +9,8 @@ use berth_domain::row::Cluster;
 use berth_proto::log::v1;
 use prost::Message;
 
-/// The facts about a backup that decide whether it is kept, and whether it is worth restoring.
+/// A summary of a backup. It is used to decide whether the backup may be deleted, and whether it
+/// is worth restoring.
 #[derive(Clone, Debug)]
 pub struct Outline {
     pub header: v1::BackupHeader,

@@ -26,12 +26,13 @@ pub struct LedgerMachine {
     /// The result of the last snapshot restore. It stays here until the code that notifies the
     /// history takes it out.
     restored: Arc<Mutex<Option<Restored>>>,
-    /// Takes the place of [`Ledger::reporters`] before cluster version 13. A Kubernetes cluster is
-    /// listed if its last allocation was decided using an operator's reports (the facts). The set
-    /// is derived from the log, and stored in snapshots.
+    /// The Kubernetes clusters whose last allocation was decided using an operator's reports
+    /// (the facts). Before cluster version 13, a new leader waits for these clusters' reports,
+    /// because [`Ledger::reporters`] is still empty. The set is derived from the log, and
+    /// stored in snapshots.
     ///
-    /// From version 13 on, nothing is added. The leader records each listed cluster in the ledger,
-    /// which removes it from this set.
+    /// From cluster version 13 on, no cluster is added to this set. A cluster is removed from the
+    /// set when the leader records its reporter in the ledger.
     with_facts: BTreeSet<ClusterName>,
     /// The shared record of versions, which is updated with the ledger's cluster version after each
     /// entry.

@@ -14,7 +14,7 @@ use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Selects the allocations to release, by address, by pod, or by the boot that got them.
+/// Selects the allocations to release: by address, by pod, or by a node and one of its boot IDs.
 enum Target {
     Address(IpAddr),
     Pod {
@@ -35,9 +35,9 @@ struct Found {
     shown: v1::Allocation,
     node: NodeName,
     session: Option<SessionEpoch>,
-    /// True if the request names the allocation's boot, and a boot at another IP address has
-    /// displaced that boot. The node's agent and Kubernetes then report on the new boot, so they
-    /// cannot contradict the request.
+    /// True if the request names the allocation's boot ID, and the node has since booted at another
+    /// IP address. The node's agent and Kubernetes then report on the new boot, so their reports do
+    /// not show whether the old boot's pod is alive.
     is_confirmed_gone: bool,
 }
 

@@ -59,8 +59,8 @@ pub(crate) async fn transfer(
     find_after_change(service, caller, to).await
 }
 
-/// Records that the claim ends with the pod that still uses it. If `id` is not 0, only the claim
-/// with that ID is concerned.
+/// Records that the claim ends with the pod that still uses it. If `id` is not 0, this does nothing
+/// unless the claim has that ID.
 pub(super) async fn end_with_pod(
     service: &AdminService,
     caller: &Caller,

@@ -70,8 +70,8 @@ pub(crate) async fn set(
     changed.map_err(Failure::into_unknown_outcome)
 }
 
-/// Ties the claim to the namespace that has its namespace's name now. If an earlier namespace of
-/// that name was deleted, this lets the claim select pods again.
+/// Stores the current UID of the claim's namespace in the claim. If the claim was suspended because
+/// an earlier namespace of that name was deleted, this lets it select pods again.
 async fn declare_in_namespace(
     service: &AdminService,
     caller: &Caller,

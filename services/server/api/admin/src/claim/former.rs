@@ -15,8 +15,9 @@ use berthd_replica::failure::Failure;
 /// Narrows the requested `ranges` to the addresses that a claim with this name had before, if the
 /// request allows those. Otherwise returns `ranges` unchanged.
 ///
-/// A command for a running pod keeps that pod's address instead. An IPClaim does not, because the
-/// pod may have started just while the object was being replaced.
+/// If the claim's pod is running, a claim from `berthctl` takes over that pod's address instead. An
+/// IPClaim still gets the former addresses, because the pod may have started in the moment between
+/// the deletion of the object and its re-creation.
 pub(super) async fn narrow(
     service: &AdminService,
     request: &v1::CreateClaimRequest,

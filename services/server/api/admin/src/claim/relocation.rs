@@ -91,8 +91,10 @@ impl Relocation {
         let kept = addresses_to_keep(ledger, self.id, &vswitch, ranges)?;
         let pending = claim.next.as_deref();
         let pending = pending.filter(|next| fits(next.vswitch, &next.addresses));
-        // An object that fits the claim has been reverted. It leaves only an administrator's move
-        // in place. A command cancels by naming the present addresses.
+        // The request allows the claim's present addresses. If it comes from an IPClaim, an edit
+        // was reverted, so cancel the next address. Keep it only if an administrator has set it and
+        // the IPClaim allows it. A `berthctl` request cancels the next address by naming exactly
+        // the present addresses.
         if fits(claim.vswitch, &claim.addresses) {
             if is_declared {
                 let by_command = pending.filter(|next| next.source == MoveSource::Command);
@@ -106,8 +108,9 @@ impl Relocation {
             let reason = "only an administrator or an IPClaim may replace a claim's address; run `berthctl claim move`";
             return Err(decode::invalid("addresses", reason));
         }
-        // A move below cluster version 13 is always immediate, which an IPClaim must not cause. The
-        // ledger refuses its next address, and says which version that needs.
+        // Below cluster version 13, a claim can only move at once, and an IPClaim must not cause
+        // that. So propose a next address anyway. The ledger refuses it, with a message that names
+        // the required version.
         let has_next = ledger.version() >= V13;
         let is_deferred = kept.is_empty()
             && (has_next && self.has_pod(claim)
@@ -158,8 +161,8 @@ impl Relocation {
     }
 }
 
-/// Returns the address of each IP family for which `ranges` leave no choice in this vSwitch. A next
-/// address can be one that another pod still has, but only if the request names exactly that one.
+/// Returns the addresses that `ranges` name exactly: at most one for each IP family of the vSwitch.
+/// Only an address that is named exactly can become a next address while another pod still has it.
 fn single_addresses(ranges: &[AddressRange], vswitch: &VSwitch) -> Vec<IpAddr> {
     let single = |family| {
         let is_relevant = |range: &&AddressRange| {

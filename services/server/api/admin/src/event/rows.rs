@@ -266,7 +266,8 @@ pub(super) fn acknowledgement(row: &Acknowledgement) -> String {
     format!("acknowledged until {until}: {}", row.reason)
 }
 
-/// Describes a claim's next address and a request to end it, each after a comma.
+/// Describes a claim's next addresses, and whether it ends with its pod. Each item begins with a
+/// comma, so that the text can be appended to the claim's description.
 pub(super) fn pending_claim_changes(row: &berth_domain::row::Claim) -> String {
     let addresses = row.next.iter().flat_map(|next| &next.addresses);
     let next = addresses.map(|address| format!(", next {address}"));

@@ -88,7 +88,8 @@ fn ends_in_ms(ledger: &Ledger, row: &Claim) -> Option<u64> {
     }
 }
 
-/// Returns a sentence on what happens to the claim when its pod is replaced, if it moves or ends.
+/// Returns a sentence that says how the claim will move or end when its pod is replaced. Returns
+/// `None` if no such change is pending.
 pub(crate) fn describe_pending_change(ledger: &Ledger, row: &Claim) -> Option<String> {
     let name = &row.name;
     if row.is_ending() {

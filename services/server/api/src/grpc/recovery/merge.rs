@@ -44,7 +44,8 @@ pub(super) async fn merge(
     Ok(backend.guard.merge(offer, has_forked, fork).await?)
 }
 
-/// Passes the history to `fork`, from the revision `newest` backwards, until it has seen enough.
+/// Finds the last event that the ledger shares with the operator's copy. Passes the history's
+/// events to `fork`, from the revision `newest` backwards, until `fork` recognizes that event.
 async fn find_fork(fork: &mut Fork, history: &Reader, newest: Revision) -> Result<(), Failure> {
     let mut query = Query {
         subject: Subject::All,

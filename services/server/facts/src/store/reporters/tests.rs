@@ -1,4 +1,4 @@
-//! Expected reporters, with a ledger that takes the store's commands.
+//! Tests which reporters the store expects. The store's commands are applied to a real ledger.
 
 use crate::{Facts, Lookup, OPERATOR_EPOCH_MIN, STALE_AFTER_MS, Session};
 use berth_actors::ManualClock;
@@ -148,7 +148,8 @@ fn only_a_dismissal_ends_the_wait() {
     assert!(world.waits_a_day_later());
 }
 
-/// Promise: a reporter from before cluster version 13 gets a record, but never replaces one.
+/// Promise: a reporter from before cluster version 13 is recorded in the ledger, unless the ledger
+/// already has a record for its cluster.
 #[test]
 fn an_inherited_reporter_is_recorded() {
     let mut world = World::new("one");
@@ -163,7 +164,8 @@ fn an_inherited_reporter_is_recorded() {
     assert!(!world.waits_a_day_later());
 }
 
-/// Promise: a new leader knows which pods the operator needs. It needs no other pod (the controls).
+/// Promise: a new leader knows which pods the operator needs in order to start. Controls: other
+/// pods do not count as needed.
 #[test]
 fn needed_pods_are_remembered() {
     let mut world = World::new("one");
@@ -181,7 +183,8 @@ fn needed_pods_are_remembered() {
     }
 }
 
-/// Promise: a load test has a record while it runs, and leaves none, even if it dies with the leader.
+/// Promise: the ledger records a load test's reporter while the test runs. The record is removed
+/// afterwards, even if the test dies together with the leader.
 #[test]
 fn a_load_test_leaves_no_record() {
     for dies_with_leader in [false, true] {

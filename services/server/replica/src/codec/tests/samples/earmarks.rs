@@ -1,4 +1,4 @@
-//! Earmarks, and the next addresses of claims.
+//! Generates sample earmarks, and sample next addresses for claims.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Records of who reports a Kubernetes cluster's state.
+//! Generates sample records of who reports a Kubernetes cluster's state.
 
 use super::*;
 

@@ -91,7 +91,7 @@ pub fn fences(is_set: bool) -> Fences {
     }
 }
 
-/// A node's boots: none, or one with two addresses.
+/// Returns a node's list of boots: one boot with two addresses if `is_set`, and otherwise none.
 pub fn boots(is_set: bool) -> Vec<berth_domain::row::BootAddresses> {
     Vec::from_iter(is_set.then(|| berth_domain::row::BootAddresses {
         boot: berth_domain::id::BootId::new("boot-1").expect("a name"),
