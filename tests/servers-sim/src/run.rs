@@ -196,12 +196,12 @@ impl Run {
         }
     }
 
-    /// Waits for a leader for as long as a finding may take to name a command. Returns true if a
-    /// leader serves.
+    /// Waits up to `FINDING_WITHIN_S` for a leader, and returns true if one serves. If none does,
+    /// the operator's finding should name a command by then.
     ///
-    /// While the operator replaces a server's pod, it withdraws the command until the new pod has
-    /// reported its disk. If the time ends at that moment, a command that was named in time has as
-    /// long as a restart takes to come back.
+    /// While the operator replaces a server's pod, it removes the command from the finding until
+    /// the new pod has reported its disk. So if a command was named in time but is missing at the
+    /// end, this function waits up to `RESTARTED_WITHIN_S` longer for the command to reappear.
     fn wait_for_leader_or_command(&mut self) -> Result<bool, String> {
         let is_serving = |world: &World| !berthd::serving(world).is_empty();
         let has_command = |world: &World| {

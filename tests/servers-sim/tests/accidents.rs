@@ -54,7 +54,8 @@ fn roles(outcome: &Outcome) -> Vec<&str> {
 /// commands of a finding.
 #[test]
 fn the_servers_come_back_after_any_accidents() {
-    // With the last two seeds, the operator replaces the servers' pods just when the command is due.
+    // With the two extra seeds, the operator replaces the servers' pods just at the deadline by
+    // which a finding must name a command.
     for seed in (1..=repetitions(100, 5_000)).chain([22_290, 24_587]) {
         let failure = play(&Script::draw(seed), None, false).failure;
         assert_eq!(

@@ -56,7 +56,7 @@ pub struct Cluster {
     plan: Plan,
     random: Random,
     store: HistoryReader,
-    /// The history that the servers would read from `store`.
+    /// The committed history. Real servers read it from `store`, which stays empty here.
     pub committed: Arc<Committed>,
     shelves: BTreeMap<u64, Shelf>,
     walls: BTreeMap<u64, Arc<AtomicU64>>,
@@ -376,7 +376,7 @@ impl Cluster {
 
     /// A replica's whole state, after every turn that applied something.
     pub(crate) fn check(&mut self, machine: &LedgerMachine) -> Result<(), Violation> {
-        // These checks are slow, so the many short runs with static addresses take a sample.
+        // These checks are slow, so runs with static addresses check only every 16th revision.
         let is_sampled = machine.ledger().revision().0.is_multiple_of(16);
         if self.plan.static_addresses.is_some() && !is_sampled {
             return Ok(());

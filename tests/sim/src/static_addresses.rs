@@ -1,9 +1,11 @@
 //! Checks one promise: a workload that declares a static address, and never withdraws it, has that
 //! address at every start.
 //!
-//! These runs use the same servers, disks and links as all others. In place of the fleet they have
-//! a small Kubernetes cluster, with workloads, an operator, kubelets and agents. Read `story.rs`
-//! first, and then `oracle.rs`.
+//! These runs use the same servers, disks and links as all others. In place of the fleet (the
+//! other runs' simulated nodes and pods), they have a small Kubernetes cluster with workloads, an
+//! operator, kubelets and agents. Read `story.rs` first, and then `oracle.rs`.
+//!
+//! Time is virtual, and advances in steps that are called moments.
 
 mod agent;
 mod copy;
@@ -27,7 +29,7 @@ use berthd_leader::guard::short_hash;
 use scene::Scene;
 use std::collections::BTreeSet;
 
-/// Runs one seed in a world whose members have just started.
+/// Runs one seed in a world whose servers have just started.
 pub(crate) fn run(world: World, seed: u64, plan: &Plan, log: bool) -> Result<Report, Broken> {
     // Code that runs between two moments must read the runtime's paused clock too.
     let runtime = world.cluster.runtime().handle().clone();

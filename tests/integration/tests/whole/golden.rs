@@ -5,8 +5,8 @@
 //! * `directory.tar.gz`, a stopped server's data, with what it must come to in `directory.txt` and `allocations.txt`;
 //! * `wire.bin`, the release's `descriptors.bin`, for `tolerance`;
 //! * from 0.2.0 on, `backup.bin` and what the release says of it. `record.sh` has a release's programs write all but the wire;
-//! * from 0.9.0 on, `killed.tar.gz`, the folders of three servers that were killed under load, and `answered.txt`, the pods and
-//!   addresses that they had answered. `record-killed.sh` writes both;
+//! * from 0.9.0 on, `killed.tar.gz`, the folders of three servers that were killed under load, and
+//!   `answered.txt`, the addresses that they had given to pods. `record-killed.sh` writes both;
 //! * of 0.1.0, single entries and rows in `log.txt` and `forms.txt`.
 
 mod backup;

@@ -109,7 +109,7 @@ async fn an_adopted_claim_stays(world: &World) {
     ] {
         let own = address(world, &create(world, name, annotation).await).await;
         claim(world, name, &own, "Applied").await;
-        // An edit only sets the next address, and reverting the edit cancels that.
+        // An edit only sets the next address, and reverting the edit clears it.
         for (declared, next) in [("10.5.0.151", &["10.5.0.151"][..]), (&own, &[])] {
             claim(world, name, declared, "Applied").await;
             let row = world.claim(name).await.expect("there");

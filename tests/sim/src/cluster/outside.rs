@@ -1,4 +1,5 @@
-//! What a run needs from the cluster if it makes its own calls, instead of using the fleet.
+//! Gives access to the cluster's servers and clock, for runs that call the servers directly instead
+//! of through the fleet.
 
 use super::Cluster;
 use crate::server::Server;
@@ -14,8 +15,9 @@ impl Cluster {
         self.servers.get(&member)
     }
 
-    /// Sets how much virtual time the following moments take. The servers' timers all fire within a
-    /// long moment. Raft counts moments instead of time, so a long moment causes no election.
+    /// Sets how much virtual time the following moments take. All of the servers' timers that fall
+    /// within a moment still fire. Raft counts moments instead of time, so a long moment causes no
+    /// election.
     pub(crate) fn set_moment_ms(&mut self, moment_ms: u64) {
         self.plan.moment_ms = moment_ms;
     }

@@ -39,7 +39,7 @@ pub struct Agent {
     call: Call<Reply>,
     /// The number of the connection on which the agent last made a call.
     connection: u64,
-    /// True if the leader has confirmed the session on that connection.
+    /// True if the leader has confirmed the session on the current connection.
     is_confirmed: bool,
     /// True if the agent has reported its pods since it last opened a session.
     has_reported: bool,
@@ -47,7 +47,7 @@ pub struct Agent {
     pub problem: String,
     /// The warm addresses that the agent may offer with an ADD.
     lent: Vec<Vec<IpAddr>>,
-    /// The addresses that the leader wants back, and the revision at which it said so.
+    /// The lent addresses that the leader has recalled, and the ledger revision of the recall.
     recalled: (Vec<IpAddr>, Revision),
 }
 
@@ -124,7 +124,8 @@ impl Agent {
             self.call = Call::default();
             self.is_confirmed = false;
             self.next_at_ms = 0;
-            // The simulated processes repeat their ids after a revert, which real ones never do.
+            // Forget the server's process ID. Simulated servers reuse their IDs after their disks
+            // are reverted, which real servers never do.
             self.position.server = 0;
         }
         let mut call = std::mem::take(&mut self.call);
@@ -227,7 +228,7 @@ impl Agent {
     }
 
     fn report(&mut self, sandboxes: &impl Sandboxes) -> Body {
-        // The ledger may have lost the record that it lent these addresses.
+        // Drop the lent addresses, because a recovering ledger may have lost the record of them.
         self.lent.clear();
         self.recalled = Default::default();
         let survey = Survey {

@@ -13,8 +13,8 @@ use futures::TryStreamExt;
 use std::sync::Arc;
 use tonic::Status;
 
-/// Asks the leader for a newer copy than `stored`, and returns its reply. If the leader has lost
-/// data and wants the stored copy instead, sends that.
+/// Asks the leader for a newer copy than `stored`, and returns the leader's reply. If the leader
+/// has lost data and asks for the stored copy instead, this function also sends that copy.
 pub async fn exchange_copy(
     connection: Connection,
     committed: Arc<Committed>,
@@ -49,7 +49,8 @@ pub async fn exchange_copy(
     Ok(reply)
 }
 
-/// Does the work of the handler of `MergeCopy`, which would read the history from a disk.
+/// Merges the offer as the `MergeCopy` handler does. The real handler cannot be used, because it
+/// reads the history from disk, and the simulation keeps the history in `committed`.
 async fn merge(backend: &Backend, committed: &Committed, offer: Offer) -> Result<(), Status> {
     let has_forked = match &offer.copy {
         Some(copy) => {

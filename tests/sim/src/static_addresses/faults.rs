@@ -1,4 +1,4 @@
-//! The faults of a run. None of them withdraws a declaration.
+//! Injects the faults of a run. No fault withdraws a workload's declaration of a static address.
 
 use super::link::request;
 use super::operator::Operator;
@@ -20,7 +20,7 @@ impl Scene {
         }
         let fault = *self.random.pick(&self.plan.faults);
         match fault {
-            // Pauses take the most processor time, so a long run gets no further one.
+            // Pauses take the most processor time, so a long run gets no further pause.
             Fault::Pause if self.kubernetes.now_ms > 11 * MINUTE_MS => self.churn(),
             Fault::Pause => self.pause(),
             Fault::Outage => self.interrupt_operator(),
@@ -31,8 +31,8 @@ impl Scene {
         }
     }
 
-    /// Returns true by this chance, but only if the run has this kind of fault. This lets one fault
-    /// happen during another.
+    /// Decides whether to inject `fault` during another fault. Returns true with a probability of
+    /// `per_mille` / 1,000 if the plan includes that kind of fault, and false otherwise.
     fn adds(&mut self, fault: Fault, per_mille: u64) -> bool {
         self.plan.faults.contains(&fault) && self.random.chance(per_mille)
     }
@@ -88,7 +88,8 @@ impl Scene {
         }
     }
 
-    /// Stops the operator, and changes pods while it is away. It may stay away for later actions.
+    /// Stops the operator, and then scales or restarts workloads. In half of the cases, the
+    /// operator stays stopped during the following actions.
     fn interrupt_operator(&mut self) -> Went {
         self.stop_operator();
         if self.plan.control == Some(Control::OperatorDismissed) {
@@ -161,7 +162,8 @@ impl Scene {
             return Ok(());
         };
         self.ensure_operator()?;
-        // A pod that starts after the snapshot and then stops is unknown to the disks and the nodes.
+        // Start and stop pods after the snapshot. Neither the reverted disks nor the nodes will
+        // know of their claims.
         let number = self.pick_workload();
         for replicas in [self.workloads[number].size, 0] {
             if self.random.chance(800) {
@@ -169,7 +171,8 @@ impl Scene {
                 self.settle()?;
             }
         }
-        // The promise needs a copy with every claim. Berth cannot recover what nobody has recorded.
+        // Wait until the copy in Kubernetes has every claim. A claim that is missing from the copy,
+        // the disks and the nodes cannot be recovered.
         self.require("a current copy in Kubernetes", |scene| {
             let revision = scene.world.cluster.oracle.revision();
             let mut operator = scene.operator.iter();
@@ -208,7 +211,7 @@ impl Scene {
         self.settle()
     }
 
-    /// Stops a workload, deletes its claim or template, and creates that again under its name.
+    /// Stops a workload, deletes its claim or template, and re-creates it under the same name.
     fn recreate_claim(&mut self) -> Went {
         let number = self.pick_workload();
         let workload = self.workloads[number].clone();
@@ -247,7 +250,8 @@ impl Scene {
         })
     }
 
-    /// Passes the time between the deletion of an object and its creation.
+    /// Lets time pass between an object's deletion and its re-creation. Ordinary pods may start
+    /// meanwhile, and the leader may crash.
     fn pass_gap(&mut self) -> Went {
         if self.adds(Fault::LeaderChange, 200) {
             self.crash_leader()?;

@@ -45,7 +45,7 @@ struct Worker {
 enum Sandbox {
     #[default]
     None,
-    /// The ADD is sent again if its connection breaks.
+    /// The sandbox's ADD is not answered yet. It is sent again if its connection breaks.
     Adding(Box<Allocate>),
     Running(Box<Allocated>),
     /// The sandbox's interface is gone, and its DEL is not acknowledged yet.
@@ -70,7 +70,8 @@ impl Kubelet {
         }
     }
 
-    /// Returns the reason why the agent's last call failed, or else why the pod's did.
+    /// Returns the error of the agent's last call. If that call succeeded, returns the pod's last
+    /// error instead.
     pub fn problem_of(&self, pod: PodId) -> &str {
         match self.workers.0.get(&pod) {
             Some(worker) if self.agent.problem.is_empty() => &worker.problem,
@@ -78,14 +79,15 @@ impl Kubelet {
         }
     }
 
-    /// Ends the back-off of all pods, so that a run need not wait for it.
+    /// Ends the back-off of all pods, so that their ADDs are retried at once.
     pub fn retry_now(&mut self) {
         for worker in self.workers.0.values_mut() {
             worker.retry_at_ms = 0;
         }
     }
 
-    /// Works on the node's pods. Returns those that have just started, with their addresses.
+    /// Runs the agent and the pods' ADDs and DELs for one moment. Returns the pods that have just
+    /// started, with their addresses.
     pub fn step(&mut self, link: &Link<'_>, kubernetes: &mut Kubernetes) -> Vec<(PodId, IpAddr)> {
         self.agent.step(link, &self.workers);
         let (mut started, mut ended) = (Vec::new(), Vec::new());

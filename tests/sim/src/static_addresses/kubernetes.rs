@@ -1,5 +1,5 @@
-//! The API server. It stores objects, and converts each change into reports with the operator's
-//! own code.
+//! A simulated Kubernetes API server. It stores objects, and uses the real operator's code to
+//! convert each change into reports for Berth's servers.
 
 use super::resource::{CustomObject, Resource};
 use crate::make;
@@ -21,7 +21,7 @@ pub struct Pod {
     pub name: String,
     pub node: usize,
     pub annotations: BTreeMap<String, String>,
-    /// `None` for an ordinary pod.
+    /// The pod's place in its workload, or `None` for an ordinary pod.
     pub replica: Option<Replica>,
     pub is_terminating: bool,
 }
@@ -44,9 +44,9 @@ pub struct Kubernetes {
     pub custom_objects: BTreeMap<String, CustomObject>,
     /// The copy of the claims and settings, as the messages in which the leader sent it.
     pub copy: Vec<CopyLedgerResponse>,
-    /// The current report of each object, which a list returns.
+    /// The current report of each object. The operator sends these when it connects.
     pub reports: BTreeMap<String, Report>,
-    /// All reports so far, each with its time, which a watch returns.
+    /// All reports so far, each with its time. The operator follows these as it would a watch.
     pub changes: Vec<(u64, Report)>,
     pod_objects: BTreeMap<PodId, Value>,
     known: BTreeMap<&'static str, KnownObjects>,
@@ -162,7 +162,7 @@ impl Kubernetes {
     }
 }
 
-/// Formats a time of the run, which lasts less than a day.
+/// Formats a time since the start of the run as a timestamp. The time must be less than a day.
 fn timestamp(at_ms: u64) -> String {
     let seconds = at_ms / 1_000;
     let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);

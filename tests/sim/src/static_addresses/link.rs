@@ -31,14 +31,14 @@ pub struct Connection {
     pub recovery: RecoveryService,
 }
 
-/// What a caller can use during one moment.
+/// Gives a simulated caller access to the leader and the clock during one moment.
 pub struct Link<'a> {
     pub runtime: &'a Runtime,
     /// Runs the background tasks that the handlers start.
     pub tasks: &'a LocalSet,
-    /// `None` while no server leads.
+    /// The connection to the leader, or `None` while no server leads.
     pub connection: Option<&'a Connection>,
-    /// Knows the newest committed revision.
+    /// The cluster's oracle, which tracks the newest committed revision and the history's hashes.
     pub history: &'a Oracle,
     pub committed: &'a Arc<Committed>,
     pub now_ms: u64,
@@ -77,7 +77,7 @@ impl Connection {
     }
 }
 
-/// Wraps a message as the server's entry does, after it has authenticated a caller with this role.
+/// Builds a request as a handler receives it from an authenticated caller with this role.
 pub fn request<T>(role: Role, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.extensions_mut().insert(Caller {

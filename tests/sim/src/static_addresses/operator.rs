@@ -22,7 +22,8 @@ pub struct Operator {
     epoch: u64,
     watch_lag_ms: u64,
     stream: Option<Stream>,
-    /// A round of the controller. It returns each object as it was, and as it is to become.
+    /// The running round of reconciliation. Its result has each object before and after the round,
+    /// with `None` for an object whose deletion is complete.
     round: Call<Vec<(CustomObject, Option<CustomObject>)>>,
     copying: Call<Result<Vec<CopyLedgerResponse>, Status>>,
 }
@@ -134,7 +135,7 @@ impl Operator {
     }
 
     fn update_copy(&mut self, link: &Link<'_>, kubernetes: &mut Kubernetes) {
-        // The real operator also asks while the ledger is unchanged. That would only cost time.
+        // Unlike the real operator, ask only after the ledger has changed. This keeps runs short.
         if let (Some(connection), Some(stream)) = (link.connection, &mut self.stream)
             && self.copying.is_idle()
             && link.now_ms >= stream.copy_at_ms

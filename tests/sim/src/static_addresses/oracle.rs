@@ -1,5 +1,5 @@
-//! Judges each start of a pod by the address that the pod gets. It knows what the users have
-//! declared and what earlier pods got, and never reads the ledger.
+//! Checks the address with which each pod starts. The oracle uses only the users' declarations and
+//! the addresses of earlier pods, and never reads the ledger.
 
 use super::kubernetes::Pod;
 use super::plan::Declaration;
@@ -25,7 +25,7 @@ struct Promise {
 }
 
 impl Oracle {
-    /// Records a workload's declaration. It is never withdrawn.
+    /// Records a workload's declaration, which holds for the rest of the run.
     pub fn declare(&mut self, workload: &Workload) {
         let named = workload.addresses.iter().copied();
         let listed = named

@@ -42,8 +42,8 @@ pub enum Declaration {
     PlacingRule,
 }
 
-/// A negative control. Each takes away something that Berth needs to keep the promise, so that the
-/// oracle must report a violation.
+/// A negative control. Each variant removes something that Berth needs to keep static addresses, so
+/// the run must report a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Control {
     /// The operator does not report the annotations in the workloads' pod templates.
@@ -106,7 +106,7 @@ impl Plan {
 impl From<Plan> for crate::plan::Plan {
     fn from(own: Plan) -> Self {
         let mut plan = Self::calm(own.members);
-        // Short elections save moments.
+        // Shorter elections need fewer simulation steps.
         plan.replicas.options.election_ticks = 4;
         plan.replicas.options.heartbeat_ticks = 2;
         plan.fleet.nodes = 0;

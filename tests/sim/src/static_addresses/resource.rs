@@ -178,8 +178,8 @@ impl CustomObject {
         Some(self)
     }
 
-    /// Creates the row if the ledger lacks it, and returns its addresses. If the ledger has lost
-    /// the row, it gets the addresses in the object's status again.
+    /// Creates the row if the ledger lacks it, and returns the row's addresses. A row that the
+    /// ledger has lost is created with the addresses from the object's status.
     async fn apply(&self, admin: &AdminService) -> Result<Vec<String>, Status> {
         let role = Role::Operator;
         if let Some(addresses) = self.resource.get(admin, role).await? {

@@ -1,4 +1,4 @@
-//! Holds all parts of a run, and lets time pass.
+//! Holds all parts of a run, and advances its virtual time in steps, which are called moments.
 
 use super::kubelet::Kubelet;
 use super::kubernetes::{Kubernetes, PodId};
@@ -21,19 +21,19 @@ use tonic::Status;
 const SHORT_MOMENT_MS: u64 = 100;
 /// The number of short moments after an action. A pod's start takes about ten.
 const SHORT_MOMENTS: u64 = 25;
-/// The length of a moment in a wait for a condition, after the short ones.
+/// The length of a moment while a run waits for a condition, once the short moments are over.
 const WAITING_MOMENT_MS: u64 = 1_000;
 /// The length of a moment in an idle cluster. A call takes up to five moments, and an agent must
 /// still renew its session within a minute.
 const IDLE_MOMENT_MS: u64 = 4_000;
-/// How long anything may take that is certain to happen.
+/// How long a run waits for something that must happen, before it reports a violation.
 const PATIENCE_MS: u64 = 300_000;
 
 pub struct Scene {
     pub plan: Plan,
     pub random: Random,
     pub kubernetes: Kubernetes,
-    /// `None` during an outage.
+    /// The running operator, or `None` during its outage.
     pub operator: Option<Operator>,
     pub kubelets: Vec<Kubelet>,
     pub workloads: Vec<Workload>,
@@ -137,7 +137,7 @@ impl Scene {
         Ok(false)
     }
 
-    /// Runs until the condition holds. It is a violation if that takes too long.
+    /// Runs until the condition holds. Returns a violation if that takes over `PATIENCE_MS`.
     pub fn require(&mut self, what: &str, condition: impl FnMut(&Self) -> bool) -> Went {
         if self.wait_for(PATIENCE_MS, condition)? {
             return Ok(());

@@ -1,5 +1,5 @@
-//! The course of a run. Berth is installed, users act and faults happen in a random order, and at
-//! the end every declared pod must start. `faults.rs` has the faults.
+//! Plays one run. First Berth is installed. Then users' actions and faults happen in a random
+//! order. At the end, all pods of every declared workload must start. `faults.rs` has the faults.
 
 use super::agent::machine_id;
 use super::kubernetes::{Pod, PodId};
@@ -22,13 +22,13 @@ const ZONE: &str = "a";
 const COOLING_MS: u64 = 2_000;
 /// The host part of the first usable address in each subnet.
 const FIRST_HOST: u8 = 10;
-/// How many addresses the ordinary pods share, apart from the warm ones. With so few, a handful of
-/// pods use them all. With fewer, the subnet could run out, and may then reuse a deleted claim's
-/// address.
+/// How many addresses a subnet has for ordinary pods, apart from the warm addresses. The number is
+/// small, so that a few pods use them all. If it were smaller, the subnet could run out, and Berth
+/// would then be allowed to reuse a deleted claim's address.
 const SPARE_ADDRESSES: usize = 4;
 /// How long the users wait for their pods before they go on. Pods may wait during an outage.
 const SETTLE_MS: u64 = 10_000;
-/// How long the leader has to act on a new declaration.
+/// How long a run waits for the leader to hold a newly declared address.
 const HOLD_WITHIN_MS: u64 = 60_000;
 /// How long the pods have to start, once all faults have ended.
 const START_WITHIN_MS: u64 = 300_000;
@@ -107,8 +107,8 @@ impl Scene {
         let Some(mut workload) = self.workloads.get(number).cloned() else {
             return self.change_pods();
         };
-        // A pod's own annotation needs no operator. Berth cannot know of any other declaration
-        // until an operator has seen it.
+        // The annotation `keep` takes effect at the pod's first start, so it needs no operator now.
+        // Berth learns of the other declarations, or of the pods they apply to, from the operator.
         if workload.declaration != Declaration::Keep {
             self.ensure_operator()?;
             self.settle()?;
@@ -129,9 +129,9 @@ impl Scene {
         let replicas = self.random.between(0, self.workloads[number].size as u64);
         self.scale(number, replicas as usize);
         self.settle()?;
-        // A real leader holds a named address within a second, or 15 s if it must recall it from an
-        // agent. That takes many moments, so the next fault must not begin at once. If the address
-        // is not held by the limit, the run goes on, and the oracle sees the consequences.
+        // Wait until the leader holds the named addresses, before the next fault begins. A real
+        // leader needs up to a second, or 15 s if it must recall an address from an agent. If the
+        // wait times out, the run goes on, and the oracle reports any address that is then lost.
         let named = self.workloads[number].addresses.clone();
         let are_held = |scene: &Self| {
             let ledger = scene.world.cluster.oracle.ledger();
@@ -261,7 +261,8 @@ impl Scene {
         self.wait(COOLING_MS)
     }
 
-    /// Shows that ordinary pods do start. Otherwise they could not endanger a static address.
+    /// Checks that an ordinary pod can start. Otherwise no pod could take a static address, and the
+    /// run would pass without testing anything.
     fn run_ordinary_pod(&mut self) -> Went {
         let id = self.create_ordinary_pod();
         self.require("an ordinary pod", |scene| scene.address_of(id).is_some())?;

@@ -20,7 +20,7 @@ const TEMPLATE_HASH: &str = "5d8f7c";
 pub enum Subnet {
     /// The default vSwitch.
     Pods,
-    /// The vSwitch that only rules lead to.
+    /// The vSwitch that pods get only through a rule.
     Payments,
 }
 
@@ -30,13 +30,14 @@ pub struct Workload {
     pub name: String,
     pub declaration: Declaration,
     pub is_stateful: bool,
-    /// The number of its static addresses, which is also its largest number of replicas.
+    /// The workload's number of static addresses, which is also its largest number of replicas.
     pub size: usize,
     /// True if the user chooses the addresses, and false if Berth does.
     pub names_addresses: bool,
     /// The addresses that the user has chosen.
     pub addresses: Vec<IpAddr>,
-    /// True if its claim, template or rule is a custom resource, and false if a command creates it.
+    /// True if the workload's claim, template or rule is a custom resource, and false if a command
+    /// creates it.
     pub has_custom_object: bool,
     pub replicas: usize,
     /// True if the operator must not see the pod template's annotations, as a negative control.

@@ -16,7 +16,8 @@ fn declared_addresses_survive_random_faults() {
     assert_eq!(reports[0].trace, run(1).trace);
 }
 
-/// Asserts that some seed breaks one of `rules` under the control, and breaks none without it.
+/// Asserts that some seed violates one of `rules` with the negative control, and that the same seed
+/// passes without the control.
 fn control_breaks(control: Control, fault: Fault, declaration: Declaration, rules: &[&str]) {
     for seed in 1..=20 {
         let plan = Plan {

@@ -354,7 +354,8 @@ fn all_options_render() {
     assert!(!rendered.contains("kind: StorageClass"));
 }
 
-/// Promise: every form of storage has backups by default, each other place replaces the nodes' folder, and values that do nothing are refused.
+/// Promise: every form of storage has backups by default. A bucket, a volume claim or a storage
+/// class replaces the backup folder on the nodes. Values that would have no effect are refused.
 #[test]
 fn backups_go_where_the_values_say() {
     let with = |values: &[&str]| rendered(&[&PLAIN, values].concat());

@@ -1,5 +1,5 @@
-//! The data directories of three servers of a release, which were killed at once while pods were
-//! being added.
+//! Opens the recorded data directories of three servers of an earlier release. The servers were all
+//! killed at the same time, while pods were being added.
 
 use super::{releases_with, sample};
 use crate::programs::client;
@@ -25,8 +25,8 @@ const PEER_PORT: u16 = 7391;
 fn start(folder: &Path) -> Vec<(Server, Process)> {
     let servers = [1, 2, 3].map(|number| {
         let mut listeners = Listeners::reserve(Ipv4Addr::LOCALHOST).expect("free ports");
-        // The peer port is fixed. So each server gets its own loopback address, derived from a port
-        // that no other test has.
+        // The recorded data fixes the peer port, so each server needs its own loopback address. The
+        // address is derived from a reserved port, so that no other test uses it.
         let [high, low] = listeners.peer.port().to_be_bytes();
         listeners.peer = (Ipv4Addr::new(127, 91, high, low), PEER_PORT).into();
         Server::new(&format!("berth-{number}"), folder, listeners)
@@ -44,7 +44,8 @@ fn start(folder: &Path) -> Vec<(Server, Process)> {
 }
 
 /// Promise: today's servers open what three killed servers of a release left behind, form a
-/// cluster, and reach the newest cluster version. Each of them has every address that was answered.
+/// cluster, and reach the newest cluster version. Each server still has every address that the
+/// killed servers had given to a pod.
 #[tokio::test]
 async fn killed_servers_of_every_release_lose_no_answered_address() {
     for release in sample(releases_with(ARCHIVE)) {
@@ -58,8 +59,8 @@ async fn killed_servers_of_every_release_lose_no_answered_address() {
             let endpoint = server.endpoint();
             let client = client(std::slice::from_ref(&endpoint));
             let client = client.only(&endpoint).expect("an endpoint");
-            // The new version is a later log entry than every answer, so the server has then applied
-            // all of them.
+            // The log entry that raises the version comes after all recorded allocations. So a
+            // server that reports the new version has applied all of them.
             eventually("the newest cluster version", async || {
                 let status = client.cluster_status(ClusterStatusRequest {}).await;
                 let version = status.map_or(0, |status| status.cluster_version);
