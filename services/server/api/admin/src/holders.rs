@@ -64,8 +64,8 @@ pub(super) async fn list(
     Ok(answer)
 }
 
-/// Looks up who had each of the first `entries`, in order. Stops after a full page or after
-/// `PAGE_TIME`, but always returns at least one result if there are entries.
+/// Looks up who had each of the first `entries`, in order. Starts no more lookups after a full page
+/// or after `PAGE_TIME`, but always returns at least one result if there are entries.
 async fn look_up(
     service: &AdminService,
     entries: &[AddressRange],
@@ -85,17 +85,24 @@ async fn look_up(
         Ok::<_, Failure>(holder)
     };
     let page = entries[..entries.len().min(PAGE_ENTRIES)].to_vec();
-    let mut lookups = stream::iter(page)
-        .map(look_up_entry)
-        .buffered(CONCURRENT_LOOKUPS);
-    let mut holders = Vec::new();
-    while let Some(holder) = lookups.try_next().await? {
-        holders.push(holder);
-        if started.elapsed() >= PAGE_TIME {
-            break;
-        }
-    }
-    Ok(holders)
+    look_up_until(page, || started.elapsed() >= PAGE_TIME, look_up_entry).await
+}
+
+/// Looks up the entries in order, and starts no more lookups once `is_late` returns true.
+///
+/// Every lookup that has started is also awaited. Otherwise the next page would repeat it, and a
+/// busy server would get even more work.
+async fn look_up_until<E, T, F: Future<Output = Result<T, Failure>>>(
+    entries: Vec<E>,
+    is_late: impl Fn() -> bool,
+    look_up: impl Fn(E) -> F,
+) -> Result<Vec<T>, Failure> {
+    let timely = entries
+        .into_iter()
+        .enumerate()
+        .take_while(|(index, _)| *index < CONCURRENT_LOOKUPS || !is_late());
+    let lookups = stream::iter(timely).map(|(_, entry)| look_up(entry));
+    lookups.buffered(CONCURRENT_LOOKUPS).try_collect().await
 }
 
 /// Returns the part of the requested address range that earlier pages have not covered.
@@ -192,4 +199,26 @@ fn entries(
     entries.sort_unstable();
     entries.truncate(PAGE_ENTRIES + 1);
     entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    /// Promise: a page that runs out of time returns every lookup that it has started. Control: a
+    /// timely page has all entries.
+    #[tokio::test]
+    async fn a_late_page_wastes_no_lookup() {
+        for (is_late, expected) in [(true, CONCURRENT_LOOKUPS), (false, 20)] {
+            let started = Cell::new(0);
+            let look_up = |entry| {
+                started.set(started.get() + 1);
+                async move { Ok(entry) }
+            };
+            let found = look_up_until(Vec::from_iter(0..20), || is_late, look_up).await;
+            assert_eq!(found.expect("no failure"), Vec::from_iter(0..expected));
+            assert_eq!(started.get(), expected);
+        }
+    }
 }
