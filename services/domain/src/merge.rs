@@ -224,10 +224,13 @@ impl Planner<'_> {
             let awaited_by = own.and_then(|own| own.awaited_by.as_ref());
             let is_next_address = self.copy.is_next_address(copied);
             let waiting = copied.awaited_by.as_ref().filter(|_| !is_next_address);
+            // A claim cannot get its former address back from a pod that has been given it since.
+            let is_unused = self.ledger.holder(address).is_none();
+            let copied_former = copied.former.as_ref().filter(|_| is_unused);
             let row = Earmark {
                 address,
                 vswitch: self.ledger.vswitch_containing(address)?.id,
-                former: former.or(copied.former.as_ref()).cloned(),
+                former: former.or(copied_former).cloned(),
                 awaited_by: awaited_by.or(waiting).cloned(),
             };
             let has_more = row.former.as_ref() != former || row.awaited_by.as_ref() != awaited_by;

@@ -260,7 +260,8 @@ fn follow_address_or_vswitch(
             let is_taken = match (Phase::of(before.as_ref()), Phase::of(after.as_ref())) {
                 (Phase::NeverUsed | Phase::Free, Phase::Idle | Phase::Reserved | Phase::Bound)
                 | (Phase::Idle, Phase::Bound) => true,
-                (_, Phase::Foreign) => false,
+                // These changes record what a host or a pod already has.
+                (_, Phase::Foreign) | (Phase::Cooling | Phase::Quarantined, Phase::Bound) => false,
                 _ => return Ok(()),
             };
             if !is_handled && let Some(row) = edits.existing(*address) {

@@ -11,7 +11,7 @@ use super::{
 use crate::command::MoveClaim;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Claim, ClaimState, Phase, VSwitch};
-use crate::version::V8;
+use crate::version::{V8, V13};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -37,6 +37,18 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     replace_addresses(context, claim, vswitch, &command.addresses, 0)
 }
 
+/// Returns the address that a dual-stack claim keeps, if `addresses` change only its other one.
+pub(super) fn kept_address(
+    context: &Context,
+    claim: &Claim,
+    addresses: &[IpAddr],
+) -> Option<IpAddr> {
+    let may_keep =
+        context.ledger.version() >= V13 && claim.lost.is_none() && claim.addresses != addresses;
+    let mut own = claim.addresses.iter().copied();
+    own.find(|at| may_keep && addresses.contains(at))
+}
+
 /// Replaces the addresses of a claim that no sandbox uses, and releases the old ones. This also
 /// cancels the claim's next address. `first_add_wall_ms` is stored in [`Claim::first_add_wall_ms`].
 pub(super) fn replace_addresses(
@@ -47,8 +59,21 @@ pub(super) fn replace_addresses(
     first_add_wall_ms: u64,
 ) -> Decided {
     let mut changes = Vec::new();
-    delete_claim::cool(context, &mut changes, claim);
-    create_claim::hold(context, &mut changes, vswitch, claim.id, addresses)?;
+    let kept = kept_address(context, claim, addresses);
+    let changing =
+        |all: &[IpAddr]| Vec::from_iter(all.iter().copied().filter(|at| Some(*at) != kept));
+    let leaving = Claim {
+        addresses: changing(&claim.addresses),
+        ..(**claim).clone()
+    };
+    delete_claim::cool(context, &mut changes, &leaving);
+    create_claim::hold(
+        context,
+        &mut changes,
+        vswitch,
+        claim.id,
+        &changing(addresses),
+    )?;
     let is_in_cloud = vswitch.cloud.is_some() && context.ledger.version() >= V8;
     let after = Claim {
         vswitch: vswitch.id,

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::command::{SetNextAddress, TakeNextAddress};
 use crate::outcome::{Outcome, Refusal};
-use crate::row::{AddressState, Claim, ClaimState, NextAddress, Phase};
+use crate::row::{AddressState, Claim, ClaimState, NextAddress};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -51,7 +51,8 @@ fn check(context: &Context, claim: &Claim, next: &NextAddress) -> Result<(), Ref
     security_groups::validate_for_claim(vswitch, &claim.security_groups)?;
     given::check_families_complete(vswitch, &next.addresses)?;
     recovering::check_not_recovering(context)?;
-    for &address in &next.addresses {
+    let kept = move_claim::kept_address(context, claim, &next.addresses);
+    for &address in next.addresses.iter().filter(|at| Some(**at) != kept) {
         given::check_in_range(vswitch, address)?;
         let is_awaited_by_another = context
             .ledger
@@ -96,10 +97,8 @@ pub(super) fn take(context: &Context, command: &TakeNextAddress) -> Decided {
     // The new pod waits for a cooling address, because that is free soon. An address that
     // another pod, claim or host has may never become free, so the pod may keep the claim's
     // present address instead.
-    let is_occupied = |address: &IpAddr| {
-        let phase = context.ledger.phase(*address);
-        matches!(phase, Phase::Bound | Phase::Held | Phase::Foreign)
-    };
+    let is_occupied =
+        |at: &IpAddr| context.ledger.phase(*at).is_occupied() && !claim.addresses.contains(at);
     let may_stay = !command.is_required && !command.pod.as_str().is_empty();
     if may_stay && next.addresses.iter().any(is_occupied) {
         let mut after = (**claim).clone();

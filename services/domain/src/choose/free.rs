@@ -126,13 +126,22 @@ pub fn complete_sets(
 
 /// Returns the vSwitch and the addresses that a claim with this name had before it was deleted or
 /// moved. They must be in one of `vswitches`, and within `ranges` if those list their IP family.
+///
+/// A deleted claim gets its addresses back even if another claim waits for them. An existing claim
+/// does not, because it has given them up by moving.
 pub fn former_set(
     ledger: &Ledger,
     name: &ClaimName,
     vswitches: &[VSwitchId],
     ranges: &[AddressRange],
 ) -> Option<(VSwitchId, Vec<IpAddr>)> {
-    let fits = |vswitch, at| vswitches.contains(&vswitch) && are_within(&[at], ranges);
+    let has_moved = ledger.claim_named(name).is_some();
+    let fits = |id, at| {
+        let awaited_by = ledger.earmark(at).and_then(|row| row.awaited_by.as_ref());
+        vswitches.contains(&id)
+            && are_within(&[at], ranges)
+            && !(has_moved && awaited_by.is_some_and(|other| other != name))
+    };
     ledger.earmarks().former_addresses(name, fits)
 }
 

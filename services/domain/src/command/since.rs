@@ -63,17 +63,15 @@ impl Command {
             Self::Bind(bind) if bind.machine.is_some() => V10,
             Self::BindLent(lent) if lent.bind.machine.is_some() => V10,
             Self::BindAll(all) if all.binds.iter().any(|bind| bind.machine.is_some()) => V10,
-            Self::CreateProvisionalClaim(_) => crate::version::V13,
-            Self::NoteClaim(command) if matches!(command.note, super::ClaimNote::IsNamed(_)) => {
-                crate::version::V13
-            }
+            Self::CreateProvisionalClaim(_) => V13,
+            Self::NoteClaim(command) if matches!(command.note, super::ClaimNote::IsNamed(_)) => V13,
             Self::NoteOwners(_) | Self::CreateClaimForAdd(_) => V9,
             Self::Bind(bind) if bind.owners.is_some() => V9,
             Self::BindLent(lent) if lent.bind.owners.is_some() => V9,
             Self::BindAll(all) if all.binds.iter().any(|bind| bind.owners.is_some()) => V9,
             Self::SetClaimTemplate(set) if set.template.selector.is_some() => V9,
             Self::SetFence(_) => V9,
-            Self::NoteBoot(_) => crate::version::V13,
+            Self::NoteBoot(_) => V13,
             Self::CreateVSwitch(create) if create.overlay_fencing => V9,
             Self::SetVSwitch(set) if set.overlay_fencing => V9,
             Self::Import(import) if import.steps.iter().any(ImportStep::has_overlay_fencing) => V9,
@@ -87,7 +85,7 @@ impl Command {
             Self::SetVSwitch(set) if set.outside.is_some() => V7,
             Self::SetNodeEndpoint(set) if !set.endpoint.networks.is_empty() => V7,
             Self::Acknowledge(_) | Self::Unacknowledge(_) => V8,
-            Self::SetReporter(_) | Self::DeleteReporter(_) => crate::version::V13,
+            Self::SetReporter(_) | Self::DeleteReporter(_) => V13,
             Self::SetBgpPeer(_) | Self::DeleteBgpPeer(_) => V7,
             Self::CreateVSwitch(create) if create.lease => V4,
             Self::CreateVSwitch(create) => version_for_cloud(create.cloud.is_some()),
@@ -142,7 +140,7 @@ impl Command {
                 let binds = all.binds.iter().map(|bind| version_for_bind(&bind.claim));
                 binds.fold(V4, Ord::max)
             }
-            Self::MergeCopy(_) => crate::version::V13,
+            Self::MergeCopy(_) => V13,
             Self::Recover(recover) if recover.kind.is_in_place() => V8,
             Self::ConfirmNode(report) if matches!(report.word, Word::Timeout | Word::Outvoted) => {
                 V8

@@ -264,6 +264,11 @@ impl Phase {
         Self::Excluded,
     ];
 
+    /// Returns true if a pod, a claim or another host has the address, so it may never become free.
+    pub fn is_occupied(self) -> bool {
+        matches!(self, Self::Bound | Self::Held | Self::Foreign)
+    }
+
     /// Returns the phase of an address state. `None` represents an address without a row.
     pub fn of(state: Option<&AddressState>) -> Self {
         match state {

@@ -10,6 +10,7 @@ mod generated;
 mod interfaces;
 mod lending;
 mod naive;
+mod next_addresses;
 mod recovery;
 mod sessions;
 mod strays;

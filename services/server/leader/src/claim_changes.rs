@@ -138,7 +138,10 @@ fn follow_template(ledger: &Ledger, claim: &Claim, facts: &Facts) -> Option<SetN
     });
     let vswitch_of = |next: &NextAddress| next.vswitch;
     let differs = next.as_ref().map(vswitch_of) != claim.next.as_deref().map(vswitch_of);
-    differs.then_some(SetNextAddress {
+    // Only the ledger holds a next address, so another host may have taken it. Choose again then.
+    let mut chosen = claim.next.iter().flat_map(|next| &next.addresses);
+    let is_lost = chosen.any(|address| ledger.phase(*address).is_occupied());
+    (differs || is_lost).then_some(SetNextAddress {
         claim: claim.id,
         next,
     })

@@ -1,8 +1,8 @@
 use super::*;
 use crate::apply::testing::*;
-use crate::command::{ClaimNote, Command, ExtendClaim, NoteClaim};
+use crate::command::{ClaimNote, Command, CreateClaim, ExtendClaim, NoteClaim};
 use crate::id::{ClaimId, PodUid};
-use crate::row::{MoveSource, Policy};
+use crate::row::{MoveSource, Phase, Policy};
 use crate::version::V13;
 
 const PRESENT: &str = "10.0.0.7";
@@ -119,4 +119,41 @@ fn a_request_to_end_is_stored_until_it_is_withdrawn() {
         for_ms: None,
     }));
     assert!(!it.row().is_ending());
+}
+
+/// Promise: a dual-stack claim can change one of its addresses, and keep the other.
+#[test]
+fn one_address_of_two_can_change() {
+    let mut world = World::new();
+    let dual = create_vswitch(
+        "dual",
+        subnet("10.7.0.0/24", None),
+        subnet("fd00::/120", None),
+    );
+    let vswitch = world.vswitch(dual);
+    let name = claim_name("dual-0");
+    world.done(Command::CreateClaim(CreateClaim {
+        name: name.clone(),
+        vswitch,
+        addresses: vec![ip("10.7.0.7"), ip("fd00::7")],
+        policy: Policy::Never,
+        security_groups: Vec::new(),
+    }));
+    let claim = world.ledger.claim_named(&name).expect("created").id;
+    let addresses = vec![ip("10.7.0.8"), ip("fd00::7")];
+    let next = Some(NextAddress {
+        vswitch,
+        addresses: addresses.clone(),
+        source: MoveSource::Command,
+    });
+    world.done(Command::SetNextAddress(SetNextAddress { claim, next }));
+    world.done(Command::TakeNextAddress(TakeNextAddress {
+        claim,
+        pod: new_pod("second"),
+        is_required: false,
+    }));
+    let row = world.ledger.claim(claim).expect("it exists");
+    assert_eq!(row.addresses, addresses);
+    assert_eq!(world.ledger.phase(ip("10.7.0.7")), Phase::Cooling);
+    assert_eq!(world.ledger.earmark(ip("fd00::7")), None);
 }

@@ -254,6 +254,10 @@ impl Model {
 
     fn keep(&mut self, vswitch: u64, id: u64, addresses: &[IpAddr]) -> Result<(), &'static str> {
         self.families(vswitch, addresses)?;
+        self.hold(vswitch, id, addresses)
+    }
+
+    fn hold(&mut self, vswitch: u64, id: u64, addresses: &[IpAddr]) -> Result<(), &'static str> {
         for address in addresses {
             self.given(vswitch, *address)?;
             if !self.is_free(*address) {
@@ -354,7 +358,9 @@ impl Model {
             if !matches!(claim.policy, Policy::Ttl { .. }) || claim.holder.is_some() {
                 return Err("Invalid");
             }
-            claim.release = claim.release.map(|at| at.max(now + for_ms));
+            // A used claim without an expiry time gets one.
+            let release = claim.release.or(claim.is_used.then_some(0));
+            claim.release = release.map(|at| at.max(now + for_ms));
         }
         Ok(Said::Done)
     }
@@ -391,8 +397,15 @@ impl Model {
             return Err("InUse");
         }
         self.vswitches.get(&moved.vswitch.0).ok_or("NotFound")?;
-        self.cool(claim.vswitch, &claim.addresses);
-        self.keep(moved.vswitch.0, id, &moved.addresses)?;
+        let (mut lost, mut gained) = (claim.addresses.clone(), moved.addresses.clone());
+        // A dual-stack claim can keep one of its addresses.
+        if lost != gained {
+            lost.retain(|at| !moved.addresses.contains(at));
+            gained.retain(|at| !claim.addresses.contains(at));
+        }
+        self.cool(claim.vswitch, &lost);
+        self.families(moved.vswitch.0, &moved.addresses)?;
+        self.hold(moved.vswitch.0, id, &gained)?;
         let claim = self.claims.get_mut(&id).expect("found");
         (claim.vswitch, claim.is_by_add) = (moved.vswitch.0, false);
         claim.addresses.clone_from(&moved.addresses);

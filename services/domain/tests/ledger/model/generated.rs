@@ -23,7 +23,7 @@ fn name<T>(text: &str, make: fn(&str) -> Result<T, Error>) -> T {
     make(text).expect("a name")
 }
 
-fn one<T: Copy>(items: &[T], byte: u8) -> Option<T> {
+pub fn one<T: Copy>(items: &[T], byte: u8) -> Option<T> {
     items.get(usize::from(byte) % items.len().max(1)).copied()
 }
 
@@ -641,7 +641,7 @@ fn key(byte: u8) -> AttachmentKey {
     }
 }
 
-fn proposal(command: Command, request_id: &str) -> Proposal {
+pub fn proposal(command: Command, request_id: &str) -> Proposal {
     Proposal {
         principal: name("local", Principal::new),
         request_id: name(request_id, RequestId::new),

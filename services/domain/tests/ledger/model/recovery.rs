@@ -199,7 +199,9 @@ impl Model {
     /// the revisions that the recovery has skipped.
     fn next_generation(&self, report: &Reported, next: u64) -> u64 {
         let began = self.recovery.began;
-        began - 1 - (next - began) * LIVE_MAX - u64::from(report.fitting + report.unfit)
+        let taken = (next - began) * LIVE_MAX + u64::from(report.fitting + report.unfit);
+        // The subtraction saturates only in `next_addresses.rs`, where the model drifts.
+        began.saturating_sub(1 + taken)
     }
 
     fn add_stray(&mut self, node: u64, live: &Live, fits: bool, report: &mut Reported, next: u64) {

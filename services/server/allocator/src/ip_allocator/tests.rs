@@ -670,3 +670,41 @@ fn an_aged_ledger_shrinks() {
     let kept = Vec::from_iter([1].into_iter().chain(201..=1_200));
     assert_eq!(wait(&mut world), kept);
 }
+
+/// Promise: a request waits for a cooling address rather than take that of a deleted claim.
+/// Control: a request that cannot wait so long takes it.
+#[test]
+fn a_deleted_claims_address_is_the_last_resort() {
+    for (patience_ms, expected) in [(5_000, None), (500, Some(vec![vec![ip("10.0.0.1")]]))] {
+        let mut world = World::unloaded();
+        let to = berth_domain::version::V13;
+        world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
+        let delete_claim = |world: &mut World, address: &str| {
+            let pod = add("db-0", "one").pod;
+            let name = ClaimName::of_pod(key("any").cluster, pod.namespace, pod.name);
+            world.apply(Command::CreateClaim(berth_domain::command::CreateClaim {
+                name,
+                vswitch: VSWITCH,
+                addresses: vec![ip(address)],
+                policy: Policy::Never,
+                security_groups: Vec::new(),
+            }));
+            let claim = world.ledger.claim_with(ip(address)).expect("created").id;
+            world.apply(Command::DeleteClaim(DeleteClaim {
+                claim,
+                // Only an address that is deleted without this flag is remembered.
+                override_holder: address != "10.0.0.1",
+                policy_fired: false,
+            }));
+        };
+        delete_claim(&mut world, "10.0.0.1");
+        world.now_ms = 1_000;
+        world.apply(Command::Expire(Expire { limit: 100 }));
+        for number in 2..=6 {
+            delete_claim(&mut world, &format!("10.0.0.{number}"));
+        }
+        world.load();
+        let mut waiting = world.ask(ONE, 1, Purpose::Pods, world.now_ms + patience_ms);
+        assert_eq!(told(&mut waiting).map(|grant| grant.sets), expected);
+    }
+}

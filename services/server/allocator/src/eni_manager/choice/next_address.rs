@@ -102,11 +102,14 @@ impl NewPod<'_> {
         if !may_change {
             return None;
         }
-        // Another claim of the namespace, with a key, may already hold the named address. In that
-        // case, end the pod's own claim, so that the pod uses the other one.
+        // Another claim of the namespace, with a key, may already hold the named address. If no pod
+        // uses that claim, end the pod's own claim, so that the pod uses the other one.
         let keyed = asked.key().map(|key| super::key::name(self.add, key));
         let keyed = keyed.and_then(|name| self.world.view.claim(&name));
-        if keyed.is_some_and(|keyed| keyed.id != claim.id) && !addresses.is_empty() {
+        let is_vacant = |keyed: &Claim| matches!(keyed.state, ClaimState::Held { .. });
+        if keyed.is_some_and(|keyed| keyed.id != claim.id && is_vacant(keyed))
+            && !addresses.is_empty()
+        {
             return Some(self.end_claim());
         }
         // The leader's admission code chooses the addresses that the pod does not name.

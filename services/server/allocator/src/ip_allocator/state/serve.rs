@@ -93,14 +93,14 @@ impl IpAllocatorState {
             }
         };
         // As a last resort, use addresses that NetworkPolicy rules still treat as belonging to a
-        // previous pod, and after those the address of a deleted claim. Skip this only if other
-        // addresses are about to be freed. Freeing cooled or warm addresses takes just one log
-        // entry, which is the longest that a pod should have to wait.
+        // previous pod. Skip this only if other addresses are about to be freed. Freeing cooled or
+        // warm addresses takes just one log entry, which is the longest that a pod should wait.
         let is_relief_near =
             matches!(relief, Relief::Waits) && (self.expiring || !self.reclaiming.is_empty());
         if !is_relief_near && let Pool::Ready(pool, _) = &mut self.pool {
             let mut sets = self.deferred.take_any(pool, &waiting);
-            if sets.is_empty() {
+            // A deleted claim's address goes only to a request that would otherwise fail.
+            if sets.is_empty() && matches!(relief, Relief::None(_)) {
                 sets.extend(pool.take_remembered(waiting.families, waiting.ranges.as_deref()));
             }
             if !sets.is_empty() {

@@ -5,8 +5,11 @@ use super::cluster::run;
 use super::provisional::Site;
 use super::samples::*;
 use crate::claim_changes::check_page;
-use berth_domain::command::{ClaimNote, Command, DeleteClaim, NoteClaim};
+use berth_domain::command::{
+    ClaimNote, Command, CreateClaim, DeleteClaim, NoteClaim, SetNextAddress, Withhold,
+};
 use berth_domain::id::*;
+use berth_domain::row::{MoveSource, NO_NODE, NextAddress, Policy};
 use berth_proto::v1::{self, facts_report::Report};
 use berthd_replica::request::Allocate;
 
@@ -84,6 +87,91 @@ fn a_pod_that_is_faster_than_the_leader_moves_too() {
         site.stop_db("s2").await;
         let back = [KEEP, ("berth.io/vswitch", "a")];
         assert_eq!(site.start_db("third", "s3", &back).await, first);
+        site.cluster.shutdown().await;
+    });
+}
+
+/// Promise: if another host takes the next address that Berth chose, Berth chooses another one.
+#[test]
+fn a_lost_next_address_is_chosen_again() {
+    run(async {
+        let mut site = Site::new().await;
+        let first = site.start_db("first", "s1", &[KEEP]).await;
+        done(&site.backend, create_vswitch("office", "10.9.0.0/28", 0)).await;
+        let lost = site.edit_db(&[KEEP, OFFICE], &first).await.expect("held");
+        let withhold = Command::Withhold(Withhold {
+            addresses: vec![ip(&lost)],
+            returned_by: NO_NODE,
+            returned_at: Revision(0),
+        });
+        done(&site.backend, proposal(withhold)).await;
+        let next = site.edit_db(&[KEEP, OFFICE], &first).await.expect("held");
+        assert_ne!(next, lost);
+        site.stop_db("s1").await;
+        assert_eq!(site.start_db("new", "s2", &[KEEP, OFFICE]).await, next);
+        site.cluster.shutdown().await;
+    });
+}
+
+/// Promise: a pod that returns to its first vSwitch gets another address there, if another claim
+/// waits for its first one.
+#[test]
+fn a_rollback_passes_over_an_awaited_address() {
+    run(async {
+        let mut site = Site::with_cooling(0).await;
+        let first = site.start_db("first", "s1", &[KEEP]).await;
+        let claim = site.claim(&first).await.expect("a claim");
+        done(&site.backend, create_vswitch("office", "10.9.0.0/28", 0)).await;
+        site.stop_db("s1").await;
+        site.start_db("second", "s2", &[KEEP, OFFICE]).await;
+        site.stop_db("s2").await;
+
+        let rival = Command::CreateClaim(CreateClaim {
+            name: ClaimName {
+                identity: ClaimIdentity::parse("rival").expect("a name"),
+                ..claim.name.clone()
+            },
+            vswitch: claim.vswitch,
+            addresses: vec![ip("10.0.7.7")],
+            policy: Policy::Never,
+            security_groups: Vec::new(),
+        });
+        done(&site.backend, proposal(rival)).await;
+        let wait = Command::SetNextAddress(SetNextAddress {
+            claim: site.claim("10.0.7.7").await.expect("created").id,
+            next: Some(NextAddress {
+                vswitch: claim.vswitch,
+                addresses: vec![ip(&first)],
+                source: MoveSource::Command,
+            }),
+        });
+        done(&site.backend, proposal(wait)).await;
+        let back = [KEEP, ("berth.io/vswitch", "a")];
+        let address = site.start_db("third", "s3", &back).await;
+        assert!(
+            address.starts_with("10.0.") && address != first,
+            "{address}"
+        );
+        site.cluster.shutdown().await;
+    });
+}
+
+/// Promise: a pod keeps its claim if its annotation names the address of a running neighbour.
+#[test]
+fn a_mistyped_address_ends_no_claim() {
+    run(async {
+        let mut site = Site::new().await;
+        let taken = ("berth.io/address", "10.0.7.7");
+        let neighbour = site.pod("gate", "Deployment/gate", &[taken]);
+        allocate(&site.backend, neighbour).await;
+        let first = site.start_db("first", "s1", &[KEEP]).await;
+        site.stop_db("s1").await;
+        let mistyped = Allocate {
+            deadline_ms: 500,
+            ..site.pod("db-0", "StatefulSet/db", &[KEEP, taken])
+        };
+        assert!(site.backend.admission.allocate(mistyped).await.is_err());
+        assert!(site.claim(&first).await.is_some());
         site.cluster.shutdown().await;
     });
 }

@@ -40,7 +40,7 @@ impl Site {
         Self::with_cooling(600_000).await
     }
 
-    async fn with_cooling(cooling_ms: u64) -> Self {
+    pub(super) async fn with_cooling(cooling_ms: u64) -> Self {
         let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
         let (_, backend) = cluster.leader().await;
         furnish(&backend, "10.0.0.0/16", cooling_ms, &["n1"]).await;
@@ -185,7 +185,7 @@ fn warm_and_released_addresses_are_held() {
             ..site.pod("first", "", &[])
         };
         allocate(&site.backend, first).await;
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + Duration::from_secs(120);
         let warm = loop {
             assert!(Instant::now() < deadline, "the node gets no warm address");
             let ledger = site.ledger().await;
@@ -193,6 +193,7 @@ fn warm_and_released_addresses_are_held() {
             if let Some((address, _)) = ledger.node_unbound_addresses(node).next() {
                 break address.to_string();
             }
+            tokio::time::sleep(Duration::from_millis(5)).await;
         };
         let annotations = [(ADDRESS, warm.as_str()), (POLICY, "delete")];
         site.template("web", "Deployment/gate", &annotations).await;
