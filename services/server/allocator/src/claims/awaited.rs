@@ -96,6 +96,6 @@ fn is_known_unwanted(ledger: &Ledger, facts: &Facts, name: &ClaimName, address: 
             })
     };
     // The reports can stop or resume during the lookup, so check them before and after it.
-    let is_current = || !facts.may_miss_changes(&name.cluster);
+    let is_current = || !facts.may_miss_names(&name.cluster);
     is_current() && !is_named() && is_current()
 }

@@ -82,7 +82,7 @@ impl Expiry {
         let seen = self.surplus.remove(&claim.id);
         // Restart the grace period while the operator's reports may be outdated, because the claim
         // may be needed again by now.
-        if !is_surplus || inputs.facts.may_miss_changes(&claim.name.cluster) {
+        if !is_surplus || inputs.facts.may_miss_names(&claim.name.cluster) {
             return false;
         }
         let since_ms = match seen {
@@ -100,7 +100,7 @@ impl Expiry {
         let can_stop = inputs.view.version() >= V13 && claim.had_a_holder();
         let Some(release_at_ms) = claim.release_at_ms() else {
             let must_start =
-                can_stop && !is_named(claim, inputs) && !inputs.facts.may_miss_changes(cluster);
+                can_stop && !is_named(claim, inputs) && !inputs.facts.may_miss_names(cluster);
             return must_start.then(|| note_naming(claim, false, inputs));
         };
         let left_ms = release_at_ms.saturating_sub(inputs.ledger_ms);

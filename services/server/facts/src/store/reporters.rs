@@ -257,6 +257,12 @@ impl Facts {
         self.is_awaited(cluster) || expects_operator && !is_live()
     }
 
+    /// Returns true if Kubernetes may name an address without the servers knowing. Unlike
+    /// [`Self::may_miss_changes`], this also holds after a dismissal, which only lets pods start.
+    pub fn may_miss_names(&self, cluster: &ClusterName) -> bool {
+        self.may_miss_changes(cluster) || self.is_dismissed(cluster)
+    }
+
     /// Returns true if the operator may be unable to start without this pod. There are two kinds of
     /// such pods: the cluster's DNS pods, which the operator may need to find the servers, and the
     /// pods in the namespace of an admission webhook that must admit the operator's pod.

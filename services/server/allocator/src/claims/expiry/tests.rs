@@ -366,3 +366,20 @@ fn a_typo_leaks_nothing() {
     assert!(world.keeps_key(29), "silence is no proof");
     assert!(!world.keeps_key(3));
 }
+
+/// Promise: dismissing the operator ends no claim that a pod template had named. Control: the TTL
+/// of a claim that nothing had named runs out.
+#[test]
+fn a_dismissal_ends_no_named_claim() {
+    for (named, is_kept) in [("10.0.0.7-30", true), ("10.0.0.30", false)] {
+        let mut world = World::new(Policy::Ttl { ttl_ms: TTL_MS });
+        world.raise(V13);
+        world.add_key(Command::CreateProvisionalClaim, Policy::Never);
+        world.template("berth.io/address", named);
+        world.pass(2);
+        world.stall();
+        world.facts.dismiss(&db_2().cluster).expect("it is silent");
+        assert!(world.keeps_key(2 * TTL_MS / 1_000), "{named}");
+        assert_eq!(world.claim().is_some(), is_kept, "{named}");
+    }
+}
