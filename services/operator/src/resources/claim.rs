@@ -96,6 +96,11 @@ impl Spec for IpClaim {
             at.berth.create_claim(self.to_create(at)).await?;
             return Ok(());
         };
+        // If an earlier IPClaim was deleted while the pod ran, the claim is marked to end with that
+        // pod. Remove that mark first, because the steps below may be refused.
+        if settings[IS_ENDING] == true {
+            self.keep(at).await?;
+        }
         let is_misplaced = self.mismatched_field(settings)?.is_some();
         let has_other_groups = self.has_other_groups(settings);
         if (is_misplaced || has_other_groups) && self.replace_young_claim(at).await? {
@@ -124,9 +129,7 @@ impl Spec for IpClaim {
         }
         // Set the release policy to "never". If a pod created the claim, this request also makes
         // the object its owner. That prevents later edits of the object from replacing the claim.
-        // If an earlier IPClaim was deleted while the pod ran, the claim is marked to end with that
-        // pod. This request removes that mark too.
-        if !at.is_owner || settings["policy"] != POLICY || settings[IS_ENDING] == true {
+        if !at.is_owner || settings["policy"] != POLICY {
             self.keep(at).await?;
         }
         Ok(())

@@ -34,7 +34,16 @@ const MERGE_WITHIN: Duration = Duration::from_secs(120);
 pub(super) async fn answer_recoveries(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
     let task = runner.task("give the generated IPClaims to a recovery");
     let task = task.at_most_every(ASK_EVERY).every(ASK_EVERY);
-    task.run(async || send_if_wanted(apis, berth).await).await
+    let round = async || -> Result<(), TaskError> {
+        // Compare only during a recovery. During an upgrade, the leader may still run a release
+        // that answers a comparison by encoding all claims.
+        let now = berth.get_recovery(GetRecoveryRequest::default()).await?;
+        if now.recovery.is_some_and(|last| last.closed_revision == 0) {
+            send_if_wanted(apis, berth).await?;
+        }
+        Ok(())
+    };
+    task.run(round).await
 }
 
 pub(super) async fn send_if_wanted(apis: &Apis, berth: &Client) -> Result<(), TaskError> {

@@ -454,6 +454,12 @@ impl Generator<'_> {
                 self.due.insert(key.clone());
                 self.report(object, &problem.into(), None).await
             }
+            Err(error) if error.code() != RefusalCode::AlreadyExists => {
+                let note = "this object's claim cannot be restored, because Berth does not remember its address. To get the address \
+                            back, create an IPClaim that names it, without the label of a generated one";
+                self.resources.warn(object, "NotFound", note).await;
+                self.update(object, None).await
+            }
             _ => self.update(object, None).await,
         }
     }
@@ -490,7 +496,12 @@ impl Generator<'_> {
         if !has_finalizer(&object) {
             return Ok(());
         }
-        if is_paused(&object) {
+        if is_paused(&object) && is_outage {
+            // Pausing must also work while the servers are down, so this only gives a warning.
+            let note = "the operator could not check whether it had already asked to end this claim. When the servers are back, run \
+                        `berthctl claim show` to see whether the claim ends with its pod";
+            self.resources.warn(&object, "Unavailable", note).await;
+        } else if is_paused(&object) {
             self.withdraw_deletion(&object, claim).await?;
         } else if (claim.is_some() || is_outage)
             && find_cause(&self.resources, &object).await? == Cause::Object

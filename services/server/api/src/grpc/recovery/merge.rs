@@ -84,7 +84,8 @@ fn decode_offer(messages: Vec<MergeCopyRequest>) -> Decoded<Offer> {
     let copy = copy.filter(|decoded| decoded.is_ok() || !first.is_dismissed);
     let copy = copy.transpose().map_err(|cause| {
         let reason = format!(
-            "is damaged: {cause}; restore the Secrets berth-copy-*, or delete the ConfigMap berth-copy to do without the copy"
+            "is damaged: {cause}; restore the Secrets berth-copy-*, or delete the ConfigMap berth-copy, which gives up all \
+             claims that the ledger has lost and no pod uses"
         );
         invalid("copy", reason)
     })?;
