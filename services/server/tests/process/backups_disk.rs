@@ -2,6 +2,7 @@
 
 use crate::backups::{has_history, next_backup, text};
 use crate::harness::*;
+use berth_proto::v1;
 use std::fs;
 use std::process::Command;
 
@@ -44,13 +45,25 @@ async fn a_full_data_disk_gets_backups_without_the_history() {
     ];
     let mut berthd = Berthd::dev(data, &flags);
     let mut admin = berthd.admin().await;
-    world(&mut admin, "10.0.0.0/22").await;
+    // No address finishes cooling during the test, because that would write to the disk.
+    let pods = v1::CreateVSwitchRequest {
+        cooling_ms: 3_600_000,
+        ..vswitch("pods", "10.0.0.0/22")
+    };
+    admin.create_v_switch(pods).await.expect("a vSwitch");
+    admin.register_node(node("worker-1")).await.expect("a node");
     let mut allocator = berthd.allocator().await;
     for number in 0..600 {
         let pod = format!("pod-{number}");
         allocator.allocate(add(&pod)).await.expect("an address");
         allocator.release(del(&pod)).await.expect("released");
     }
+    eventually("the history is on the disk", async || {
+        let status = admin.cluster_status(v1::ClusterStatusRequest {}).await;
+        let status = status.expect("a status").into_inner();
+        status.history_through_revision == status.revision
+    })
+    .await;
     // A backup must leave twice `disk_low_mib` free. Leave it 100 KiB more.
     let space = rustix::fs::statvfs(data).expect("a file system");
     let filler_bytes = space.f_bavail * space.f_frsize - (32 << 20) - (100 << 10);

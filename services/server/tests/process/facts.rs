@@ -220,8 +220,7 @@ async fn without_fresh_facts_ordinary_pods_start() {
 #[tokio::test]
 async fn the_operator_is_expected_until_it_is_dismissed() {
     let directory = directory();
-    let flags = ["--facts-stale-after-s", "1"];
-    let berthd = Berthd::dev(directory.path(), &flags);
+    let berthd = Berthd::dev(directory.path(), &[]);
     world(&mut berthd.admin().await, "10.0.3.0/24").await;
     let epoch = berthd_facts::OPERATOR_EPOCH_MIN;
     let mut source = Source::begin(&berthd, epoch).await.expect("begun");
@@ -233,6 +232,7 @@ async fn the_operator_is_expected_until_it_is_dismissed() {
     allocator.allocate(add("plain")).await.expect("an address");
     berthd.kill();
 
+    let flags = ["--facts-stale-after-s", "1"];
     let berthd = Berthd::dev(directory.path(), &flags);
     let mut unknown = add("unknown");
     unknown.deadline_ms = 2_500;

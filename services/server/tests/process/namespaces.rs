@@ -74,8 +74,12 @@ async fn a_new_namespace_inherits_no_egress_claim() {
         annotations: Some(Default::default()),
         ..add("stranger")
     };
-    let waits = refusal(&refused_add(&mut berthd.allocator().await, early.clone()).await);
-    assert!(!waits.message.contains("selects pod stranger"), "{waits:?}");
+    eventually("the pod waits for the operator", async || {
+        let waits = refusal(&refused_add(&mut berthd.allocator().await, early.clone()).await);
+        assert!(!waits.message.contains("selects pod stranger"), "{waits:?}");
+        waits.message.contains("berthctl operator dismiss")
+    })
+    .await;
     berthd.kill();
 
     let berthd = Berthd::dev(folder.path(), &[]);
@@ -106,5 +110,10 @@ async fn a_new_namespace_inherits_no_egress_claim() {
         claim.egress.is_some_and(|status| status.is_suspended)
     })
     .await;
-    assert_eq!(selected_pods(&declare(&berthd).await), ["stranger"]);
+    declare(&berthd).await;
+    eventually("the claim selects the pod again", async || {
+        let claim = admin.get_claim(get.clone()).await.expect("kept");
+        selected_pods(claim.get_ref()) == ["stranger"]
+    })
+    .await;
 }
