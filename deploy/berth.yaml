@@ -1582,6 +1582,8 @@ rules:
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [get, patch]
+  # To replace a pod that started too early to get its static address.
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
@@ -2303,6 +2305,8 @@ spec:
             - name: BERTH_PUBLISH_VERSION
               value: "true"
             - name: BERTH_AUTO_REBUILD
+              value: "true"
+            - name: BERTH_EVICT_EARLY_PODS
               value: "true"
             - name: BERTH_AUTHORITY_FOR
               value: "3"

@@ -209,6 +209,8 @@ operator:
   cluster: default
   # Set to NAME to sign with your own CAs in the TLS Secrets NAME-client and NAME-peer, for example from cert-manager. Empty: Berth creates its own.
   authoritySecrets: ""
+  # Evict a new pod that started too early to get its static address (../docs/reference/claims.md#pods-that-start-too-early).
+  evictEarlyPods: true
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 1Gi}

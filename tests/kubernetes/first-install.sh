@@ -1,6 +1,6 @@
 #!/bin/bash
 # Promise: the README's install and annotation give a static address that survives a move, on the cluster that the user has.
-# No other pod's start or call fails, through the uninstall.
+# No other pod's start or call fails, through the uninstall. A pod that starts before Berth or its template gets its address too.
 #
 # first-install.sh FOLDER [none|flannel|k3s|debian|calico|minikube], with the programs in this folder. Without a set-up, it tries each in turn.
 set -euo pipefail
@@ -28,6 +28,23 @@ start_web() { # NAME NODE [ARGUMENT-OF-KUBECTL-RUN...]
 service_of() { kubectl get service "$1" --output 'jsonpath={.spec.clusterIP}'; }
 says() { grep -qF -- "$1" <<<"$(berthctl "$2" 2>&1)"; } # WORDS COMMAND
 has_no_trace() { ! on "$1" grep -qs berth-cni /var/lib/cni/berth-files && is_clean "$1"; }
+
+start_stateful_set() { # NAME ANNOTATIONS-AS-YAML
+  kubectl create --filename - >/dev/null <<END
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: $1}
+spec:
+  selector: {matchLabels: {app: $1}}
+  template:
+    metadata: {labels: {app: $1}, annotations: {$2}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers: [{name: web, image: "localhost/busybox:1", command: [sh, -c, "mkdir /www; echo $1 >/www/index.html; httpd -f -h /www"]}]
+END
+  kubectl rollout status "statefulset/$1" "--timeout=${PATIENCE}s" >/dev/null
+}
+has_address() { [[ $(address_of "$1" 2>/dev/null) = "$2"* ]]; } # POD PREFIX
 
 # One pod calls another node's pod through its Service, and further pods come and go.
 start_load() {
@@ -75,6 +92,10 @@ case $setup in
   *) in_parallel "$(all_nodes)" start_flannel "${folders[@]}" ;;
 esac
 [ "$setup" = none ] || start_load
+if [ "$setup" != none ]; then
+  start_stateful_set first "${annotation/=/: }"
+  has_address first-0 10.244. || fail "before the install, first-0 has $(address_of first-0)"
+fi
 
 step "helm install"
 install_as_in_readme
@@ -91,6 +112,22 @@ for node in $(all_nodes); do retry "$PATIENCE" on "$node" grep -q conflist /var/
 retry "$PATIENCE" says "subnets[0].cidr=10.144.0.0/16" status
 [ "$setup" != calico ] || says network.vxlanPort=4790 status
 [ "$setup" != none ] || start_pod client n1
+
+if [ "$setup" != none ]; then
+  step "a static pod that started before Berth arrived is replaced"
+  retry "$PATIENCE" has_address first-0 10.144.
+  retry "$PATIENCE" answers_from first client "$(address_of first-0)"
+  kubectl delete statefulset first --cascade=foreground >/dev/null
+  retry "$PATIENCE" berthctl claim delete default/default/first-0
+fi
+
+step "a pod that started before its template is replaced"
+start_stateful_set second "berth.io/vswitch: pods"
+kubectl create --filename - >/dev/null <<<'{"apiVersion": "berth.io/v1beta1", "kind": "IPClaimTemplate", "metadata": {"name": "second"},
+  "spec": {"workload": {"kind": "StatefulSet", "name": "second"}, "vSwitch": "pods", "slots": 1, "addresses": ["10.144.200.7"]}}'
+retry "$PATIENCE" has_address second-0 10.144.200.7
+retry "$PATIENCE" answers_from second client 10.144.200.7
+kubectl delete statefulsets,ipclaimtemplates --all --cascade=foreground >/dev/null
 
 step "a static pod moves from n1 to n2"
 start_web static n1 "--annotations=$annotation"

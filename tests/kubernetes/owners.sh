@@ -30,16 +30,18 @@ CHART=$HARNESS/../../deploy/chart
 is_in_vpc() { [ "$TOPOLOGY" = routed ]; }
 fingerprint() { cat "$programs"/berth{d,ctl,-agent,-cni,-operator} | cksum | cut -d' ' -f1; }
 
+# The owners try the remedies that Berth prints for early pods, so the operator must not evict those first.
 install_berth() {
+  local manual=--set=operator.evictEarlyPods=false
   start_cluster "$programs"
   if is_in_vpc; then
     "$HARNESS/vpc.sh" up
     kubectl create namespace berth >/dev/null
     create_cloud_secret
     helm install berth "$CHART" --namespace berth --values "$STATE/cloud-values.yaml" --set "network.cgroup=/$NAME-\$(NODE)" \
-      --set 'cloud.vSwitches={vsw-i}' --set cloud.credentialsSecret=berth-cloud >/dev/null
+      --set 'cloud.vSwitches={vsw-i}' --set cloud.credentialsSecret=berth-cloud "$manual" >/dev/null
   else
-    helm install berth "$CHART" --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16' >/dev/null
+    helm install berth "$CHART" --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16' "$manual" >/dev/null
   fi
 }
 
@@ -80,7 +82,7 @@ if [ -e "$STATE/fingerprint" ]; then
   restore_nodes
   [ "$(<"$STATE/fingerprint")" = "$tag" ] || upgrade_berth "$tag"
 else
-  step "the default install on three nodes"
+  step "an install on three nodes"
   install_berth
 fi
 echo "$tag" >"$STATE/fingerprint"

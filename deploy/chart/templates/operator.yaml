@@ -19,6 +19,11 @@ rules:
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [get, patch]
+  {{- $evictsEarlyPods := ne (toString .Values.operator.evictEarlyPods) "false" }}
+  {{- if $evictsEarlyPods }}
+  # To replace a pod that started too early to get its static address.
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+  {{- end }}
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
@@ -336,6 +341,8 @@ spec:
               value: "true"
             - name: BERTH_AUTO_REBUILD
               value: {{ ne (toString .Values.server.autoRebuild) "false" | quote }}
+            - name: BERTH_EVICT_EARLY_PODS
+              value: {{ quote $evictsEarlyPods }}
             - name: BERTH_AUTHORITY_FOR
               value: {{ .Values.replicas | quote }}
             {{- with .Values.operator.authoritySecrets }}

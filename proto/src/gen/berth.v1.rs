@@ -2543,6 +2543,9 @@ pub struct NodeFact {
     /// The Node is being deleted, or the cluster autoscaler has tainted it for deletion. Load balancers should stop using it.
     #[prost(bool, tag = "831")]
     pub being_deleted: bool,
+    /// The Node's creationTimestamp, ms since 1970; 0 = the source does not say it.
+    #[prost(uint64, tag = "900")]
+    pub created_wall_ms: u64,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9206,6 +9209,31 @@ pub mod disks_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListEarlyPodsRequest {
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListEarlyPodsResponse {
+    /// At most 100.
+    #[prost(message, repeated, tag = "1")]
+    pub pods: ::prost::alloc::vec::Vec<EarlyPod>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EarlyPod {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub uid: ::prost::alloc::string::String,
+    /// What the pod should have waited for: "IPClaimTemplate shop/web was created".
+    #[prost(string, tag = "4")]
+    pub started_before: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListFormerHoldersRequest {
     #[prost(string, tag = "1")]
     pub cluster: ::prost::alloc::string::String,
@@ -9699,6 +9727,21 @@ pub mod checks_client {
                     .await?,
             )
         }
+        /// The pods that lack their static address because they started too early, and whose replacements would get it. Lists at most one pod
+        /// of each workload. Empty without current facts of the cluster, and during a recovery.
+        pub async fn list_early_pods(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListEarlyPodsRequest>,
+        ) -> rpc::Reply<super::ListEarlyPodsResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Checks/ListEarlyPods",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
     }
 }
 pub mod checks_server {
@@ -9747,6 +9790,10 @@ pub mod checks_server {
             &self,
             request: tonic::Request<super::ListFormerHoldersRequest>,
         ) -> rpc::Reply<super::ListFormerHoldersResponse>;
+        async fn list_early_pods(
+            &self,
+            request: tonic::Request<super::ListEarlyPodsRequest>,
+        ) -> rpc::Reply<super::ListEarlyPodsResponse>;
     }
     #[derive(Debug)]
     pub struct ChecksServer<T>(Arc<T>, rpc::Limits);
@@ -9943,6 +9990,25 @@ pub mod checks_server {
                                     Ok(
                                         service
                                             .list_former_holders(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/ListEarlyPods" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_early_pods(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

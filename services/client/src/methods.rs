@@ -305,6 +305,8 @@ calls! { Checks:
     get_load_test_status = GetLoadTestStatus(GetLoadTestStatusRequest) -> GetLoadTestStatusResponse, REPEATABLE;
     /// Lists the pods whose Kubernetes status still shows an address that they no longer have.
     list_former_holders = ListFormerHolders(ListFormerHoldersRequest) -> ListFormerHoldersResponse, REPEATABLE;
+    /// Lists the pods that lack their static address because they started too early.
+    list_early_pods = ListEarlyPods(ListEarlyPodsRequest) -> ListEarlyPodsResponse, REPEATABLE;
 }
 
 calls! { Sessions:

@@ -197,6 +197,11 @@ pub struct Objects {
     /// objects; requires the chart's CRDs and RBAC rules
     #[arg(long = "objects", env = "BERTH_OBJECTS", value_parser = BoolishValueParser::new())]
     pub enabled: bool,
+    /// Evict a pod that lacks its static address because it started just before its object was
+    /// created, or before Berth was installed on its new node; requires permission to create
+    /// pods/eviction
+    #[arg(long, env = "BERTH_EVICT_EARLY_PODS", value_parser = BoolishValueParser::new())]
+    pub evict_early_pods: bool,
     /// How often to compare the objects with Berth's settings; edits to an object are applied
     /// immediately
     #[arg(long, env = "BERTH_RESYNC_SECONDS", value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u16).range(1..))]

@@ -35,6 +35,8 @@ pub const NOT_FOUND: u16 = 404;
 pub const CONFLICT: u16 = 409;
 /// The HTTP status for a resource version that is too old for the API server to serve.
 pub const GONE: u16 = 410;
+/// The HTTP status for an eviction that a PodDisruptionBudget forbids at present.
+pub const TOO_MANY_REQUESTS: u16 = 429;
 /// The HTTP status for a server-side timeout. The API server also returns it if it has not yet
 /// reached the requested resource version.
 pub const TIMEOUT: u16 = 504;

@@ -33,6 +33,7 @@ mod blocking_webhooks;
 mod cache;
 mod certificates;
 mod clock;
+mod early_pods;
 mod election;
 mod events;
 mod failure;

@@ -12,6 +12,7 @@ use tracing::info;
 
 use crate::arguments::Arguments;
 use crate::certificates::Certificates;
+use crate::early_pods::evict_early_pods;
 use crate::feed::Feed;
 use crate::former_holders::clear_addresses;
 use crate::lease::Candidate;
@@ -128,6 +129,7 @@ async fn wait_and_lead(
             never = optional(certificates.as_ref().map(|all| all.run(runner))) => match never {},
             never = scheduling.publish_resources(berth, objects) => match never {},
             never = clear_addresses(kubernetes, &arguments.cluster, berth, runner) => match never {},
+            never = Box::pin(evict_early_pods(kubernetes, &arguments.cluster, berth, runner)), if arguments.objects.evict_early_pods => match never {},
             never = Box::pin(version_guard::publish(kubernetes, namespace, berth, runner)), if arguments.chart.publish_version => match never {},
             cut_off = Box::pin(servers::manage(arguments, kubernetes, berth, runner, restores)) => Err(cut_off),
             never = Box::pin(configure(arguments, kubernetes, berth, runner, synced)) => match never {},

@@ -58,6 +58,13 @@ impl Checks for Troubles {
         Ok(Response::new(ListFormerHoldersResponse { pods }))
     }
 
+    async fn list_early_pods(
+        &self,
+        _: Request<ListEarlyPodsRequest>,
+    ) -> Result<Response<ListEarlyPodsResponse>, Status> {
+        not_here()
+    }
+
     async fn list_node_resources(
         &self,
         _: Request<ListNodeResourcesRequest>,

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 
 /// The fields of a Kubernetes object's `metadata` that the operator uses.
@@ -50,6 +51,12 @@ pub struct Name {
     pub namespace: String,
     /// The object's name within its namespace.
     pub name: String,
+}
+
+/// Converts a Kubernetes timestamp to milliseconds since 1970.
+pub fn wall_ms(timestamp: Option<&str>) -> Option<u64> {
+    let time: Timestamp = timestamp?.parse().ok()?;
+    time.as_millisecond().try_into().ok()
 }
 
 // === impl Metadata ===

@@ -5,6 +5,7 @@ use berth_proto::v1::NodeFact;
 use berth_proto::v1::facts_report::Report;
 use serde::Deserialize;
 
+use super::metadata::wall_ms;
 use super::{Metadata, Name, Object, Quantities};
 
 /// The taint that an administrator sets on a node that is shut down. Kubernetes then lets other
@@ -105,6 +106,7 @@ impl Object for Node {
         Report::Node(NodeFact {
             addresses: addresses.map(|entry| entry.address).collect(),
             out_of_service: taints.any(|taint| taint.key == OUT_OF_SERVICE),
+            created_wall_ms: wall_ms(self.metadata.creation_timestamp.as_deref()).unwrap_or(0),
             name: self.metadata.name,
             uid: self.metadata.uid,
             labels: self.metadata.labels,

@@ -7,12 +7,12 @@ use berth_address::parse;
 use berth_conventions::annotations::NETWORK_STATUS;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NamedPort, PodAddresses, PodFact};
-use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 use tracing::warn;
 
 use super::container::Container;
 use super::metadata::Owner;
+use super::metadata::wall_ms;
 use super::{Metadata, Name, Object, mesh};
 
 /// The annotation that holds the real uid of a static pod. Kubernetes represents a static pod by a
@@ -225,11 +225,6 @@ impl Pod {
     fn has_ended(&self) -> bool {
         matches!(self.status.phase.as_str(), "Succeeded" | "Failed")
     }
-}
-
-fn wall_ms(timestamp: Option<&str>) -> Option<u64> {
-    let time: Timestamp = timestamp?.parse().ok()?;
-    time.as_millisecond().try_into().ok()
 }
 
 impl Object for Pod {

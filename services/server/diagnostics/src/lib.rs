@@ -12,6 +12,7 @@ mod cache;
 mod claims;
 mod cloud;
 mod declared;
+pub mod early_pods;
 pub mod egress;
 pub mod finding;
 pub mod gateways;

@@ -5,7 +5,11 @@ mod bandwidth;
 mod definitions;
 mod difference;
 mod ignored;
+mod restart;
 mod running;
+
+pub(crate) use restart::gains_by_restart;
+pub(crate) use running::FreeSlots;
 
 use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
@@ -17,7 +21,7 @@ use berthd_facts::{Facts, INSTANCE, NamedPod, PodFact};
 use berthd_leader::{Backend, DefinitionKey};
 use berthd_replica::failure::Failure;
 use difference::Comparison;
-use running::{FreeSlots, Running};
+use running::Running;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

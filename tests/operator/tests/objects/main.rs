@@ -4,6 +4,7 @@ mod added_family;
 mod applied;
 mod chart;
 mod deleted;
+mod early_pods;
 mod egress;
 mod failover;
 mod first_install;

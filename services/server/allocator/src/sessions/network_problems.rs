@@ -49,6 +49,17 @@ impl Sessions {
         reported.last_at_ms = now_ms;
     }
 
+    /// Returns true if the agent renews its session, and has had time to finish its start.
+    pub fn has_settled(&self, session: SessionEpoch) -> bool {
+        let first_at_ms = {
+            let state = self.state();
+            let reported = state.network_problems.get(&session);
+            reported.map(|reported| reported.first_at_ms)
+        };
+        first_at_ms.is_some_and(|at_ms| self.clock.now_ms() >= at_ms + SETTLED_AFTER_MS)
+            && self.is_renewing(session)
+    }
+
     /// Returns true if a reported problem with this peer is a real network fault. Both nodes must
     /// have finished starting. The peer must also have renewed its session since the problem
     /// appeared, which shows that it is up.

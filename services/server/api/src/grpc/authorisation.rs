@@ -176,6 +176,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Checks/GetPodPlacement", READERS, USUAL),
     row("/berth.v1.Checks/GetLoadTestStatus", READERS, USUAL),
     row("/berth.v1.Checks/ListFormerHolders", READERS, USUAL),
+    row("/berth.v1.Checks/ListEarlyPods", READERS, USUAL),
     row("/berth.v1.Usage/GetAddressMap", READERS, MAP),
     row("/berth.v1.Usage/ListForecasts", READERS, USUAL),
     row("/berth.v1.Usage/ListConsumers", READERS, USUAL),

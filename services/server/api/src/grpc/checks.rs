@@ -2,6 +2,7 @@
 //! problems. It also serves the operator's queries for events and scheduling. Each call has its own
 //! module.
 
+mod early_pods;
 mod former_holders;
 mod hash_at;
 mod list_troubles;
@@ -108,6 +109,15 @@ impl Checks for ChecksService {
     ) -> Result<Response<ListFormerHoldersResponse>, Status> {
         let (_, request) = split_request(request)?;
         let answer = former_holders::list(&self.backend, request).await?;
+        Ok(Response::new(answer))
+    }
+
+    async fn list_early_pods(
+        &self,
+        request: Request<ListEarlyPodsRequest>,
+    ) -> Result<Response<ListEarlyPodsResponse>, Status> {
+        let (_, request) = split_request(request)?;
+        let answer = early_pods::list(&self.backend, request).await?;
         Ok(Response::new(answer))
     }
 

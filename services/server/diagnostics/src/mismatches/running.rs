@@ -22,7 +22,7 @@ pub(super) struct Running<'a> {
 
 /// Counts the free slots (static addresses) of each claim template. A slot is not free if a pod has
 /// it, or if a starting pod is about to take it.
-pub(super) struct FreeSlots<'a> {
+pub(crate) struct FreeSlots<'a> {
     ledger: &'a Ledger,
     facts: &'a Facts,
     counts: BTreeMap<ClaimTemplateName, usize>,

@@ -21,7 +21,7 @@ pub const VSWITCH: &str = "VSwitch";
 /// A pod that started at most this long before a custom resource was created counts as part of the
 /// same installation. This is needed because Helm creates a release's custom resources last, so the
 /// release's pods can start earlier.
-const HEAD_START_MS: u64 = 60_000;
+pub const HEAD_START_MS: u64 = 60_000;
 
 /// One of Berth's custom resources, such as an IPClaim or a VSwitch, as reported by the operator.
 #[derive(Clone, Debug)]
@@ -317,6 +317,17 @@ impl Facts {
                 .any(|object| !object.is_gone && declares(object))
         });
         found == Some(true)
+    }
+
+    /// Returns the custom resources that were created after `since_wall_ms`, and have been applied
+    /// to the ledger.
+    pub fn applied_since(&self, cluster: &ClusterName, since_wall_ms: u64) -> Vec<Arc<Declared>> {
+        let found = self.objects(cluster, |objects| {
+            let applied = objects.applied.values();
+            let recent = applied.filter(|object| object.fact.created_wall_ms > since_wall_ms);
+            recent.cloned().collect()
+        });
+        found.unwrap_or_default()
     }
 
     /// Returns the custom resource with this kind and name, if it has been applied to the ledger.

@@ -15,6 +15,8 @@ pub struct SchedulingNode {
     pub is_supported: bool,
     pub has_zone_label: bool,
     pub has_pool_label: bool,
+    /// The Node's creation time according to the API server's clock, or 0 if unknown.
+    pub created_wall_ms: u64,
 }
 
 impl Facts {
@@ -31,6 +33,7 @@ impl Facts {
                     is_supported: is_supported(node),
                     has_zone_label: node.labels.contains_key(ZONE_LABEL),
                     has_pool_label: node.labels.contains_key(POOL_LABEL),
+                    created_wall_ms: node.created_wall_ms,
                 })
             })
             .collect();
