@@ -128,7 +128,10 @@ async fn enis_outlive_a_restore() {
     world
         .until("nothing is listed", async || listed(&[]).await)
         .await;
-    claimed().await.expect("the address is free");
+    // The next comparison with the cloud frees the address.
+    world
+        .until("the address is free", async || claimed().await.is_ok())
+        .await;
     world.agree().await;
     let fresh = world.come((60..70).map(|n| (1, format!("pod-{n}")))).await;
     let held: BTreeSet<&str> = live

@@ -44,8 +44,6 @@ enum Origin {
     Inherited,
     /// This leader has received a report or a dismissal, which overrides the ledger's record.
     ThisLeader,
-    /// A load test's stream has closed. The test may be reconnecting, but needs no record.
-    EndedLoadTest,
 }
 
 // === impl Expectation ===
@@ -62,7 +60,7 @@ impl Expectation {
 
     pub(super) fn of_ended_load_test(now_ms: u64) -> Self {
         Self {
-            origin: Origin::EndedLoadTest,
+            origin: Origin::ThisLeader,
             ..Self::inherited(now_ms)
         }
     }
@@ -105,7 +103,7 @@ impl Expectation {
 
     /// Returns the record that the ledger should have.
     fn to_row(&self, cluster: &ClusterName) -> Option<Arc<Reporter>> {
-        let kind = self.kind.filter(|_| self.origin != Origin::EndedLoadTest)?;
+        let kind = self.kind?;
         Some(Arc::new(Reporter {
             cluster: cluster.clone(),
             kind,

@@ -183,21 +183,20 @@ fn needed_pods_are_remembered() {
     }
 }
 
-/// Promise: the ledger records a load test's reporter while the test runs. The record is removed
-/// afterwards, even if the test dies together with the leader.
+/// Promise: a load test's pods wait for its reports even if its stream breaks just before an
+/// election. Its record is removed once it has been silent for two minutes.
 #[test]
 fn a_load_test_leaves_no_record() {
-    for dies_with_leader in [false, true] {
+    for is_elected in [false, true] {
         let mut world = World::new("berth-loadtest-1");
         assert!(world.cluster.is_load_test());
-        let session = world.report(MANUAL_EPOCH);
-        assert_eq!(world.ledger.reporters().len(), 1);
-        if dies_with_leader {
+        drop(world.report(MANUAL_EPOCH));
+        world.sync();
+        if is_elected {
             world.elect();
-            assert!(world.facts.is_awaited(&world.cluster));
-            world.clock.advance(STALE_AFTER_MS + 1);
         }
-        drop(session);
+        assert!(world.facts.is_awaited(&world.cluster));
+        world.clock.advance(STALE_AFTER_MS + 1);
         world.sync();
         assert!(world.ledger.reporters().is_empty());
     }
