@@ -92,7 +92,14 @@ impl Resource {
 
     pub async fn create(self, admin: &AdminService, role: Role) -> Result<(), Status> {
         match self {
-            Self::Claim(claim) => admin.create_claim(request(role, claim)).await.map(drop),
+            Self::Claim(claim) => match admin.create_claim(request(role, claim)).await {
+                // An administrator's deletion finds no claim in a reverted ledger, and the recovery
+                // then brings the claim back. The oracle still checks its addresses.
+                Err(status) if role == Role::Admin && status.code() == Code::AlreadyExists => {
+                    Ok(())
+                }
+                created => created.map(drop),
+            },
             Self::Template(template) => {
                 let call = admin.set_claim_template(request(role, template));
                 call.await.map(drop)
