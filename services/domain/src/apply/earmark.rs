@@ -260,7 +260,7 @@ fn follow_address_or_vswitch(
             let is_taken = match (Phase::of(before.as_ref()), Phase::of(after.as_ref())) {
                 (Phase::NeverUsed | Phase::Free, Phase::Idle | Phase::Reserved | Phase::Bound)
                 | (Phase::Idle, Phase::Bound) => true,
-                // These changes record what a host or a pod already has.
+                // Another host or a recovered pod already uses the address, so nobody chose it.
                 (_, Phase::Foreign) | (Phase::Cooling | Phase::Quarantined, Phase::Bound) => false,
                 _ => return Ok(()),
             };

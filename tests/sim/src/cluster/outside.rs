@@ -15,9 +15,8 @@ impl Cluster {
         self.servers.get(&member)
     }
 
-    /// Sets how much virtual time the following moments take. All of the servers' timers that fall
-    /// within a moment still fire. Raft counts moments instead of time, so a long moment causes no
-    /// election.
+    /// Sets how much virtual time the following moments take. The servers' timers still fire within
+    /// a long moment. Raft counts moments instead of time, so a long moment causes no election.
     pub(crate) fn set_moment_ms(&mut self, moment_ms: u64) {
         self.plan.moment_ms = moment_ms;
     }

@@ -20,7 +20,7 @@ impl Scene {
         }
         let fault = *self.random.pick(&self.plan.faults);
         match fault {
-            // Pauses take the most processor time, so a long run gets no further pause.
+            // A pause costs the most processor time, so no pause begins after the 11th minute.
             Fault::Pause if self.kubernetes.now_ms > 11 * MINUTE_MS => self.churn(),
             Fault::Pause => self.pause(),
             Fault::Outage => self.interrupt_operator(),

@@ -397,7 +397,8 @@ impl Model {
             return Err("InUse");
         }
         self.vswitches.get(&moved.vswitch.0).ok_or("NotFound")?;
-        let (mut lost, mut gained) = (claim.addresses.clone(), moved.addresses.clone());
+        let mut lost = claim.addresses.clone();
+        let mut gained = moved.addresses.clone();
         // A dual-stack claim can keep one of its addresses.
         if lost != gained {
             lost.retain(|at| !moved.addresses.contains(at));
