@@ -3,6 +3,7 @@
 
 mod coarse;
 pub mod export;
+mod floods;
 mod offset;
 pub mod queries;
 mod search;
@@ -34,7 +35,7 @@ use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 use export::spool::Spool;
 use offset::ClockOffset;
 use search::{LATE_MS, Search};
-use store::Store;
+use store::{Compactor, Store};
 
 /// How long a DEL, or the agent's shutdown, waits for the last flows to be read.
 const READ_WITHIN: Duration = Duration::from_secs(1);
@@ -116,15 +117,16 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         }
         followed
     });
-    let coarsening = Reconciler::new("merge older flows", |_| {
+    let mut compactor = Compactor::new(&flows.folder, flows.size_bytes);
+    let coarsening = Reconciler::new("merge older flows", move |_| {
         let _files = flows.files.lock();
         let exported_ms = Spool::new(&parts.state_dir).position_wall_ms().unwrap_or(0);
-        store::coarsen(&flows.folder, flows.size_bytes, exported_ms).map_err(|source| {
-            berth_datapath::Error::System {
+        compactor
+            .run(exported_ms)
+            .map_err(|source| berth_datapath::Error::System {
                 step: format!("write to {}", flows.folder.display()),
                 source,
-            }
-        })
+            })
     });
     let recording = recording.at_least_every(PAUSE_MAX);
     vec![recording.on(Cause::Pods, links.changed()), coarsening]

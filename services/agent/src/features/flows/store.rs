@@ -1,12 +1,14 @@
 //! Stores flow records on the node's disk. The records are grouped into windows, each of which
-//! covers a period of time. The windows are appended to journal files called segments, and the
-//! oldest segment is deleted when space runs out. Each segment is named after the time at which it
-//! starts.
+//! covers a period of time. The windows are appended to journal files called segments. Each segment
+//! is named after the time at which it starts. If compaction cannot free enough space, the oldest
+//! segment is deleted.
 //!
 //! Old segments are merged to save space. The result is named `FIRST_LAST_LEVEL`, where FIRST and
 //! LAST are the names of the first and last segment that it replaces. Readers skip the segments in
 //! that range. So a single rename completes the merge, and a crash cannot cause flows to be counted
 //! twice.
+
+mod compaction;
 
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder};
@@ -19,8 +21,9 @@ use berth_proto::v1::{FlowRecord, FlowWindow};
 use prost::Message;
 use tracing::warn;
 
-use super::coarse::{LAST_LEVEL, merge_next};
+use super::floods;
 use crate::journal::{self, Journal};
+pub use compaction::Compactor;
 
 /// The number of segment files that the store's size is divided into. Old records are deleted one
 /// segment at a time.
@@ -82,14 +85,7 @@ impl Store {
             carry_over(last, &mut window);
         }
         let records_max = (self.size_bytes / 2 / RECORD_BYTES_MAX) as usize;
-        if window.records.len() > records_max {
-            window.knows_open = false;
-            window.missed += window
-                .records
-                .drain(records_max..)
-                .map(|record| record.calls)
-                .sum::<u64>();
-        }
+        floods::truncate(&mut window, records_max);
         let encoded = window.encode_to_vec();
         let bytes = encoded.len() as u64;
         DirBuilder::new()
@@ -161,60 +157,6 @@ fn check_room(folder: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Merges old flow records to save space. Each level of detail has a share of the disk space. If a
-/// level exceeds its share, its oldest files are merged into one file of the next, coarser level.
-///
-/// The two most detailed levels get small shares, which keeps queries cheap.
-pub fn coarsen(folder: &Path, size_bytes: u64, exported_ms: u64) -> io::Result<()> {
-    let step_bytes = segment_bytes(size_bytes);
-    let shares_bytes = [2 * step_bytes, step_bytes, size_bytes / 4 * 3];
-    for (level, share_bytes) in (0..LAST_LEVEL).zip(shares_bytes) {
-        let mut sources = segments(folder)?;
-        let of_level = sources.iter().filter(|segment| segment.level == level);
-        if of_level.map(|segment| segment.bytes).sum::<u64>() <= share_bytes {
-            continue;
-        }
-        // Never merge the newest segment, because the store is still appending to it.
-        sources.pop();
-        let mut bytes = 0;
-        let sources = sources
-            .into_iter()
-            .skip_while(|segment| segment.level != level);
-        let sources = Vec::from_iter(sources.take_while(|segment| {
-            let has_room = bytes < step_bytes / 4 * 3;
-            bytes += segment.bytes;
-            has_room && segment.level == level
-        }));
-        check_room(folder, bytes)?;
-        merge(folder, &sources, level + 1, exported_ms)?;
-    }
-    Ok(())
-}
-
-fn merge(folder: &Path, sources: &[Segment], level: u8, exported_ms: u64) -> io::Result<()> {
-    let Some((first, last)) = sources.first().zip(sources.last()) else {
-        return Ok(());
-    };
-    let encoded = sources
-        .iter()
-        .map(Segment::read)
-        .collect::<io::Result<Vec<_>>>()?;
-    let mut windows = encoded
-        .into_iter()
-        .flatten()
-        .flat_map(|bytes| FlowWindow::decode(bytes.as_slice()))
-        .peekable();
-    let merged = std::iter::from_fn(|| merge_next(&mut windows, level, exported_ms));
-    let draft = folder.join("merging");
-    Journal::open(&draft)?
-        .0
-        .replace(merged.map(|window| window.encode_to_vec()))?;
-    let name = format!("{}_{}_{level}", first.from_wall_ms, last.last_name);
-    fs::rename(draft, folder.join(name))?;
-    fs::File::open(folder)?.sync_all()?;
-    sources.iter().try_for_each(|source| remove(&source.path))
-}
-
 /// Deletes a segment file. A missing file is not an error, because both a merge and the deletion of
 /// old segments may remove the same file.
 fn remove(path: &Path) -> io::Result<()> {
@@ -251,7 +193,12 @@ fn segments(folder: &Path) -> io::Result<Vec<Segment>> {
             segments.extend(Segment::at(entry?.path()));
         }
     }
-    segments.sort_by_key(|segment| (segment.from_wall_ms, Reverse(segment.level)));
+    segments.sort_by_key(|segment| {
+        (
+            segment.from_wall_ms,
+            Reverse((segment.level, segment.last_name)),
+        )
+    });
     segments.dedup_by(|later, earlier| {
         let is_replaced = later.last_name <= earlier.last_name;
         if is_replaced {

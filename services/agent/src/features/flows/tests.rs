@@ -13,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::coarse::{LAST_LEVEL, merge_next};
 use super::offset::ClockOffset;
 use super::search::Search;
-use super::store::{Store, coarsen, oldest_wall_ms, windows};
+use super::store::{Compactor, Store, oldest_wall_ms, windows};
 
 const NOW_MS: u64 = 1_000_000_000;
 const POD: [u8; 4] = [10, 0, 0, 7];
@@ -365,10 +365,53 @@ fn a_merge_survives_a_crash() {
     let bytes = fs::read(&oldest).expect("a segment");
     fs::write(folder.join("merging"), &bytes).expect("written");
     assert_eq!(calls(&search_disk(folder, 0, 60)), 1_200);
-    coarsen(folder, SIZE_BYTES, 0).expect("merged");
+    Compactor::new(folder, SIZE_BYTES).run(0).expect("merged");
     assert!(!oldest.exists());
     fs::write(&oldest, bytes).expect("written");
     assert_eq!(calls(&search_disk(folder, 0, 60)), 1_200);
+}
+
+/// Stores one ordinary call, and then a flood of several times the store's size. `flood` makes the
+/// flood's record with a given number. Returns all stored records and gaps.
+fn after_a_flood(flood: impl Fn(u32) -> FlowRecord, compacts: bool) -> FlowAnswer {
+    const SIZE_BYTES: u64 = 1 << 17;
+    const ROUNDS: u32 = 25;
+    let state_dir = tempfile::tempdir().expect("a folder");
+    let folder = state_dir.path();
+    let mut store = Store::open(folder.into(), SIZE_BYTES);
+    let mut compactor = Compactor::new(folder, SIZE_BYTES);
+    for round in 1..=ROUNDS {
+        let mut records = Vec::from_iter((1_000 * round..1_000 * round + 700).map(&flood));
+        records.extend((round == 1).then(|| call(443)));
+        let window = window(5 * u64::from(round), records);
+        store.append(window).expect("written");
+        if compacts {
+            compactor.run(0).expect("compacted");
+        }
+    }
+    search_disk(folder, 0, 5 * u64::from(ROUNDS))
+}
+
+/// Promise: neither a scanning pod nor a pod with very many callers erases another pod's records,
+/// and the answer says that calls are missing. Without compaction, the record is lost (control).
+#[test]
+fn a_flood_erases_only_its_own_records() {
+    let scan = |port| FlowRecord {
+        source: vec![10, 0, 0, 8].into(),
+        ..call(port)
+    };
+    let crowd = |number: u32| FlowRecord {
+        source: number.to_be_bytes().to_vec().into(),
+        destination: vec![10, 0, 0, 8].into(),
+        ..call(80)
+    };
+    let has_call = |answer: &FlowAnswer| answer.records.iter().any(|record| record.port == 443);
+    for answer in [after_a_flood(scan, true), after_a_flood(crowd, true)] {
+        assert!(has_call(&answer));
+        let missed: u64 = answer.gaps.iter().map(|gap| gap.missed).sum();
+        assert_eq!(calls(&answer) + missed, 2 * (25 * 700 + 1));
+    }
+    assert!(!has_call(&after_a_flood(scan, false)));
 }
 
 /// Five seconds of a node with every second one of 60 pods. Each pod looks three Services of ten backends up and calls them, once a second.
@@ -419,6 +462,7 @@ fn two_days_of_a_busy_node_fit() {
     let state_dir = tempfile::tempdir().expect("a folder");
     let folder = state_dir.path();
     let mut store = Store::open(folder.into(), size_bytes);
+    let mut compactor = Compactor::new(folder, size_bytes);
     let mut made = 0;
     let mut unmerged_bytes = 0;
     for (round, records) in (1..=rounds).zip(samples.iter().cycle()) {
@@ -428,7 +472,7 @@ fn two_days_of_a_busy_node_fit() {
             .append(window(5 * round, records.clone()))
             .expect("written");
         if round % 6 == 0 {
-            coarsen(folder, size_bytes, 0).expect("merged");
+            compactor.run(0).expect("merged");
         }
     }
     assert!(unmerged_bytes > size_bytes);

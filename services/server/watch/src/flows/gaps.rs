@@ -117,7 +117,7 @@ fn with_message(gap: FlowGap, between: &str) -> FlowGap {
             "{nodes} masqueraded a caller {period} that is none of its known pods; see `berthctl flows --node` for its address"
         ),
         FULL => format!(
-            "{nodes} missed {missed} calls {period}, because the kernel's set was full; look there for a pod that scans"
+            "{nodes} missed {missed} calls {period}, because there were too many to keep; look there for a pod that scans"
         ),
         DENIALS_FULL if missed == 0 => format!(
             "{nodes} may have missed denied calls {period}, because the agent was down or busy; see its log"
