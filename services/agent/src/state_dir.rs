@@ -1,7 +1,8 @@
 //! The lock on the state folder, which ensures that only one agent or one clean-up changes the node
 //! at a time. The kernel releases the lock when its holder exits or is killed.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::journal::{FileError, at};
@@ -53,9 +54,12 @@ fn try_lock(folder: &Path) -> Result<Option<File>, FileError> {
     Ok(Some(open(folder)?).filter(|file| file.try_lock().is_ok()))
 }
 
+/// Opens the lock file. Also creates the state folder, and keeps other users out of it, because it
+/// holds the node's key and its pods' names.
 fn open(folder: &Path) -> Result<File, FileError> {
     let path = folder.join(LOCK);
     fs::create_dir_all(folder)
+        .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(0o700)))
         .and_then(|()| File::create(&path))
         .map_err(at(&path))
 }

@@ -8,6 +8,7 @@ use berth_conventions::output::{self, note};
 use berthd::config::Flags;
 use berthd::serve;
 use clap::Parser;
+use rustix::fs::Mode;
 use std::error::Error;
 use std::process::ExitCode;
 
@@ -17,6 +18,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    // The server's files hold pods' names and the BGP passwords, so no other user may read them.
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let mut flags = Flags::parse();
     let done = match (flags.offline.take(), flags.print_config) {
         (Some(offline), _) => offline.run(),

@@ -1,5 +1,5 @@
 //! A replica's data directory. This module records which cluster and member the directory belongs
-//! to, locks it against other processes, and checks that it is complete.
+//! to, locks it against other processes and users, and checks that it is complete.
 //!
 //! ```text
 //! <data-dir>/creating          exists only during creation, before anything is acknowledged
@@ -20,6 +20,7 @@ mod histories;
 mod identity;
 mod lock;
 mod note;
+mod permissions;
 
 use crate::database::{DatabaseOptions, sync_directory};
 use crate::history;
@@ -29,6 +30,7 @@ pub use filesystem::Space;
 pub use identity::{FORMAT, Identity};
 use lock::Lock;
 pub use note::Note;
+pub use permissions::restrict_to_owner;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -201,6 +203,7 @@ impl Directory {
         crate::log::create(&path.join(LOG))?;
         let identity = Identity::new(cluster_id, member_id);
         history::create_for(identity.store, &path.join(HISTORY))?;
+        restrict_to_owner(path)?;
         identity.write(path)?;
         Ok(Self {
             path: path.to_owned(),
@@ -239,6 +242,7 @@ impl Directory {
         let Found::Store(identity) = Self::inspect(path)? else {
             return Err(Error::Absent { path: path.into() });
         };
+        restrict_to_owner(path)?;
         ballast::release_or_restore(path, options.ballast_bytes)?;
         Ok(Self {
             path: path.to_owned(),

@@ -141,6 +141,16 @@ impl LocalDisk {
         }
     }
 
+    /// Keeps other users out of all server volumes on this node. A former server's volume is never
+    /// opened again, but still holds the data.
+    pub fn restrict_volumes(&self) {
+        if let Some(volumes) = &self.volumes_directory
+            && let Err(error) = berth_store::directory::restrict_to_owner(volumes)
+        {
+            warn!(%error, "other users of this node may be able to read former servers' data; run `chmod 700` on the folder of server.hostPath");
+        }
+    }
+
     /// Updates the data directory's summary file to say that this member was removed from the
     /// cluster. The file is normally refreshed from the running replica, but a removed replica
     /// stops before that can happen.
