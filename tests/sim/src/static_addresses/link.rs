@@ -88,6 +88,7 @@ pub fn request<T>(role: Role, message: T) -> Request<T> {
         certificate: None,
         is_ahead: false,
         address: None,
+        timeout: None,
     });
     request
 }

@@ -43,8 +43,8 @@ const RELEASE: &str = "/berth.v1.Allocator/Release";
 
 /// Dispatches the gRPC calls that arrive on one listener.
 pub struct Entry {
-    /// The identity given to all callers on a listener without TLS. With TLS, the identity comes
-    /// from the client certificate.
+    /// The identity of the callers that may make changes on a listener without TLS. With TLS, the
+    /// identity comes from the client certificate.
     pub without_certificate: Caller,
     /// The metrics in which each call is recorded.
     pub calls: Calls,
@@ -103,6 +103,7 @@ impl Entry {
             }
         };
         caller.locate(request.headers());
+        caller.timeout = protocol.deadline.map(|deadline| deadline - begun);
         let parent = trace::parent(request.headers());
         caller.trace_id = parent.as_ref().map(|parent| parent.trace_id);
         let call = Call {
@@ -354,6 +355,12 @@ pub(super) fn admit(
     })?;
     if row.allows(caller.role) {
         return Ok((caller, row));
+    }
+    if caller.principal == Caller::anonymous().principal && caller.certificate.is_none() {
+        return Err(denied(format!(
+            "this server has no certificates, so only root, the server's user and the members of its group may call {method}; \
+             use sudo, or join that group, for example with `sudo usermod --append --groups berth $USER`"
+        )));
     }
     let Caller {
         principal, role, ..

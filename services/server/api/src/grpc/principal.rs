@@ -1,5 +1,5 @@
-//! Identifies the caller by its client certificate. On a listener without certificates, which is
-//! normally on the loopback address, every client is accepted.
+//! Identifies the caller by its client certificate, and defines the identities of callers that have
+//! no certificate.
 
 use super::authorisation::Role;
 use berth_client::{LOCAL_ADDRESS_HEADER, PeerCertificate};
@@ -8,6 +8,7 @@ use berth_domain::row::{Certificate, Identity};
 use berthd_leader::registration::{BootCall, BootNote, CertificateNote};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// The authenticated client of a call, which is passed to every handler.
@@ -29,6 +30,8 @@ pub struct Caller {
     /// The IP address of the calling machine. `None` if it is unknown or a loopback address, which
     /// every machine has.
     pub address: Option<IpAddr>,
+    /// How long the caller waits for this call, from its `grpc-timeout` header.
+    pub timeout: Option<Duration>,
 }
 
 /// The reason why a client certificate does not identify a caller with a Berth role.
@@ -53,15 +56,15 @@ pub enum Error {
 // === impl Caller ===
 
 impl Caller {
-    /// Returns the identity given to every client of a listener that does not use certificates.
-    /// Such a listener must be on the loopback address, unless `--insecure-listen` is set.
+    /// Returns the identity of a client that has no certificate, and may make changes. That is
+    /// root, the server's user, a member of its group, or with `--insecure-listen` another machine.
     pub fn local() -> Self {
         Self::new(Role::Local, "")
     }
 
-    /// Returns the read-only identity of a console user on a replica that does not use
-    /// certificates.
-    pub(crate) fn anonymous() -> Self {
+    /// Returns the read-only identity of any other client without a certificate, and of a user of
+    /// the console who has not signed in.
+    pub fn anonymous() -> Self {
         Self::new(Role::Observer, "anonymous")
     }
 
@@ -196,6 +199,7 @@ impl Caller {
             certificate: None,
             is_ahead: false,
             address: None,
+            timeout: None,
         }
     }
 }

@@ -27,7 +27,7 @@ pub(in crate::grpc) fn allocate(
         invoked_at_ms: request.invoked_at_ms,
         vswitch: optional_name("vswitch", &request.vswitch, VSwitchName::new)?,
         requested: decode::addresses("requested_addresses", &request.requested_addresses)?,
-        deadline_ms: deadline(request.deadline_ms, limits::ALLOCATE_DEADLINE_MS)?,
+        deadline_ms: deadline(caller, request.deadline_ms, limits::ALLOCATE_DEADLINE_MS)?,
         session: session(request.session_epoch),
         offered: decode::addresses("offered_addresses", &request.offered_addresses)?,
         annotations: { request.annotations }.map(|sent| annotations::normalize(sent.own)),
@@ -41,11 +41,19 @@ pub(in crate::grpc) fn allocate(
     })
 }
 
-fn deadline(requested_ms: u64, default_ms: u64) -> Decoded<u64> {
-    match requested_ms {
-        0 => Ok(default_ms),
-        _ => number("deadline_ms", requested_ms, limits::DEADLINE_MS),
-    }
+/// Returns how long the server may work on a request. A shorter gRPC deadline overrides the
+/// request's `deadline_ms`, so that the caller still receives the reason for a refusal.
+fn deadline(caller: &Caller, requested_ms: u64, default_ms: u64) -> Decoded<u64> {
+    let deadline_ms = match requested_ms {
+        0 => default_ms,
+        _ => number("deadline_ms", requested_ms, limits::DEADLINE_MS)?,
+    };
+    let timeout_ms = caller
+        .timeout
+        .and_then(|timeout| u64::try_from(timeout.as_millis()).ok());
+    Ok(timeout_ms.map_or(deadline_ms, |timeout_ms| {
+        timeout_ms.clamp(*limits::DEADLINE_MS.start(), deadline_ms)
+    }))
 }
 
 /// Decodes the description of the node's main CNI plugin. Addresses that do not parse are ignored,
@@ -88,7 +96,7 @@ pub(super) fn allocate_all(
 }
 
 pub(super) fn release(caller: &Caller, request: ReleaseRequest) -> Decoded<request::Release> {
-    let deadline_ms = deadline(request.deadline_ms, limits::RELEASE_DEADLINE_MS)?;
+    let deadline_ms = deadline(caller, request.deadline_ms, limits::RELEASE_DEADLINE_MS)?;
     let stranger = request.stranger.map(decode::stranger).transpose()?;
     let node = if request.node.is_empty() && caller.role == Role::Node {
         &*caller.name
@@ -153,7 +161,7 @@ pub(super) fn collect(caller: &Caller, request: CollectRequest) -> Decoded<reque
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         invoked_at_ms: request.invoked_at_ms,
         valid,
-        deadline_ms: limits::RELEASE_DEADLINE_MS,
+        deadline_ms: deadline(caller, 0, limits::RELEASE_DEADLINE_MS)?,
         machine: machine(&request.machine_id, &request.boot_id)?,
     })
 }
