@@ -13,6 +13,7 @@ mod disk;
 mod first_server;
 mod health;
 mod listeners;
+mod local_users;
 mod rebuild;
 mod reflection;
 mod revocations;
@@ -20,6 +21,7 @@ mod running;
 mod signals;
 mod standby;
 mod upkeep;
+mod write_probe;
 
 use crate::config::{self, Config, Flags, LogFormat};
 use berth_client::{Certificates, HostsFile};
@@ -76,6 +78,12 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    /// A port has no certificates, and the kernel does not say which user a caller is.
+    #[error(
+        "a port without certificates must identify its callers' users, but the kernel does not report them; add AF_NETLINK to \
+         RestrictAddressFamilies in the systemd unit, load the module tcp_diag, or set the tls_* options"
+    )]
+    LocalUsers(#[source] io::Error),
     /// The data directory could not be opened or created.
     #[error(transparent)]
     Store(#[from] berth_store::Error),
@@ -180,6 +188,9 @@ async fn serve(config: &Config) -> Result<(), Error> {
     let bound = BoundListeners::new(config).await?;
     let client_certificates = read(config.client_tls.as_ref())?;
     let peer_certificates = read(config.peer_tls.as_ref())?;
+    if client_certificates.is_none() || peer_certificates.is_none() {
+        local_users::check_lookup().map_err(Error::LocalUsers)?;
+    }
     watch_certificates([&client_certificates, &peer_certificates], config)?;
     let dialer = Dialer {
         certificates: peer_certificates,
@@ -187,6 +198,7 @@ async fn serve(config: &Config) -> Result<(), Error> {
     };
     let advertised = bound.advertised(config);
     let disk = LocalDisk::new(config);
+    disk.restrict_volumes();
     disk.summarize_volumes();
     let standby = Standby {
         certificates: client_certificates,

@@ -27,6 +27,13 @@ const DOORS: &[Door] = &[
         file: None,
         tests: &[],
     },
+    // A second door, because the server must not link the data path to look up a socket's owner.
+    Door {
+        packages: &["aya", "netlink-*"],
+        folder: "services/server",
+        file: Some("services/server/src/serve/local_users.rs"),
+        tests: &[],
+    },
     Door {
         packages: &["object_store", "reqwest"],
         folder: "services/server/recovery",

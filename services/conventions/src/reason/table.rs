@@ -531,6 +531,9 @@ reasons! {
         MemberBehind(Member: Warning) alert "BerthMemberBehind",
             "a server is 10,000 log entries behind the leader",
             "check its disk and network";
+        DiskStuck(Member: Error) alert "BerthCheckFails",
+            "a server's disk has not completed a write for 15 s",
+            "check the disk, or replace the server";
         DiskShort(Member: Warning) alert "BerthDiskShort",
             "less than 2 GiB are free on a server's disk",
             "free disk space, or keep less history";

@@ -29,6 +29,7 @@ pub struct Backend {
     pub egress: Arc<EgressController>,
     pub disk: Disk,
     pub stale_backups: crate::StaleBackups,
+    pub stuck_disks: crate::StuckDisks,
     /// Counts the ADDs that this replica has refused.
     pub refusals: Refusals,
     pub terway: TerwayReports,

@@ -33,6 +33,7 @@ mod disk;
 mod dispatch;
 mod reads;
 mod stale_backups;
+mod stuck_disks;
 
 pub use admission::{Clearance, DefinitionKey, Requester, in_use, return_command};
 pub use backend::Backend;
@@ -40,3 +41,4 @@ pub use cloud::NoAnswer;
 pub use disk::Disk;
 pub use reads::Reads;
 pub use stale_backups::StaleBackups;
+pub use stuck_disks::StuckDisks;

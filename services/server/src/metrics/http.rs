@@ -24,14 +24,14 @@ pub fn router(
     registry: Registry,
     gauges: Gauges,
     backend: Backend,
-    is_ready: impl Fn() -> bool + Clone + Send + Sync + 'static,
+    why_not_ready: impl Fn() -> Option<&'static str> + Clone + Send + Sync + 'static,
 ) -> Router {
     let started = Instant::now();
     let probed = backend.clone();
     let ready = move |uri: Uri| {
         let backend = probed.clone();
-        let reaches_a_leader = is_ready();
-        async move { readiness(&backend, reaches_a_leader, started.elapsed(), &uri).await }
+        let obstacle = why_not_ready();
+        async move { readiness(&backend, obstacle, started.elapsed(), &uri).await }
     };
     let scrape = move || {
         let registry = registry.clone();
@@ -48,8 +48,8 @@ pub fn router(
         .route("/readyz", get(ready))
 }
 
-/// Answers `/readyz`, which succeeds if the server can reach a leader. There are two stricter
-/// variants:
+/// Answers `/readyz`, which succeeds if the server can reach a leader and write to its disk. There
+/// are two stricter variants:
 /// - `/readyz?voter` also requires that this server is a voter. It is meant for a
 ///   PodDisruptionBudget. A learner adds nothing to the quorum, so it must not allow another member
 ///   to be evicted.
@@ -57,15 +57,12 @@ pub fn router(
 ///   Such a learner is not promoted until a third server joins, which may never happen.
 async fn readiness(
     backend: &Backend,
-    reaches_a_leader: bool,
+    obstacle: Option<&'static str>,
     uptime: Duration,
     uri: &Uri,
 ) -> (StatusCode, &'static str) {
-    if !reaches_a_leader {
-        return (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "this server cannot reach a leader\n",
-        );
+    if let Some(obstacle) = obstacle {
+        return (StatusCode::SERVICE_UNAVAILABLE, obstacle);
     }
     let is_ready = match uri.query() {
         Some("voter") => check_raft_status(backend, has_vote).await,

@@ -1,6 +1,7 @@
 //! Serves the HTTP/2 connections of a gRPC listener. It applies their limits, identifies the
 //! callers, and closes the connections gracefully.
 
+use super::local_users;
 use berth_client::PeerCertificate;
 use berth_client::http2::Socket;
 use berth_listener::{Acceptor, Connection, Credential, Listener, Slot};
@@ -82,7 +83,10 @@ async fn serve_connection(connection: Connection, entry: Arc<Entry>, limits: Lim
     let (move_to, moved) = oneshot::channel();
     let caller = match &certificate {
         Some(peer) => Caller::from_peer(peer).map_err(|error| error.to_string()),
-        None => Ok(entry.without_certificate.clone()),
+        None if local_users::may_change(connection.remote, connection.local).await => {
+            Ok(entry.without_certificate.clone())
+        }
+        None => Ok(Caller::anonymous()),
     };
     let address = Some(connection.remote.ip());
     let server = Server {

@@ -53,6 +53,17 @@ pub fn reaches_a_leader(role: &Role) -> bool {
     }
 }
 
+/// Returns the reason why `/readyz` must fail, or `None` if the server is ready.
+pub fn why_not_ready(role: &Role, is_disk_stuck: bool) -> Option<&'static str> {
+    if is_disk_stuck {
+        Some("this server cannot write to its data directory; check its disk\n")
+    } else if reaches_a_leader(role) {
+        None
+    } else {
+        Some("this server cannot reach a leader\n")
+    }
+}
+
 async fn set_statuses(reporter: &HealthReporter, services: &[&str], serving: bool) {
     let status = if serving {
         ServingStatus::Serving

@@ -6,6 +6,7 @@ use super::disk::LocalDisk;
 use super::listeners::{self, BoundListener};
 use super::revocations::Revocations;
 use super::signals::Signals;
+use super::write_probe::WriteProbe;
 use super::{BoundListeners, Error, health, upkeep};
 use crate::config::Config;
 use crate::metrics::{self, Gauges, Health, LastBackup};
@@ -61,6 +62,7 @@ pub(super) struct Running {
     links: Links,
     vitals_table: VitalsTable,
     members_disagree: Arc<Notify>,
+    write_probe: WriteProbe,
     dialer: Dialer,
     faults: (mpsc::UnboundedSender<Error>, mpsc::UnboundedReceiver<Error>),
     closing: watch::Sender<bool>,
@@ -140,6 +142,7 @@ impl Running {
             replica,
             membership,
             registry,
+            write_probe: WriteProbe::new(&note),
             note,
             links,
             vitals_table,
@@ -167,8 +170,11 @@ impl Running {
         }));
         let vitals_table = self.vitals_table.clone();
         let backend = self.engine.backend();
+        let write_probe = self.write_probe.clone();
         self.background_tasks.push(tokio::spawn(async move {
-            vitals_table.keep_updated(&backend).await
+            vitals_table
+                .keep_updated(&backend, || write_probe.pending_for())
+                .await
         }));
         let watch = slow_disk::watch(self.engine.backend().reads, self.vitals_table.clone());
         self.background_tasks.push(tokio::spawn(watch));
@@ -370,8 +376,12 @@ impl Running {
         let follow = health::follow(reporter, self.engine.role(), self.closed());
         self.background_tasks.push(tokio::spawn(follow));
         let role = self.engine.role();
+        let write_probe = self.write_probe.clone();
+        let stuck_disks = self.engine.backend().stuck_disks;
+        let member = self.local_member.member;
         let scrapes = metrics::router(metrics, gauges, self.engine.backend(), move || {
-            health::reaches_a_leader(&role.borrow())
+            write_probe.start();
+            health::why_not_ready(&role.borrow(), stuck_disks.of(member).is_some())
         });
         let console = berth_console::router(Arc::new(move |request| gateway.session(request)));
         let scrapes = scrapes.merge(self.queries.wrap_console(console));

@@ -1,10 +1,15 @@
 //! Signal handling. SIGTERM or SIGINT starts a graceful shutdown, and a second one stops the server
 //! immediately. SIGHUP reloads the certificate files.
 
-use std::io;
+use std::time::Duration;
+use std::{io, process, thread};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_stream::Stream;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
+
+/// How long a graceful shutdown may take. systemd and Kubernetes kill the server after 30 s, and
+/// the log would then not say why it did not stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The handlers for SIGTERM and SIGINT.
 pub struct Signals {
@@ -19,6 +24,14 @@ pub fn hangups() -> io::Result<impl Stream<Item = ()>> {
     Ok(futures::stream::poll_fn(move |context| {
         hangup.poll_recv(context)
     }))
+}
+
+/// Ends the process if it still runs after `SHUTDOWN_TIMEOUT`. A graceful shutdown waits for
+/// pending writes, so it never ends on a stuck disk. Exiting is as safe as a crash.
+fn exit_after_timeout() {
+    thread::sleep(SHUTDOWN_TIMEOUT);
+    error!("the shutdown has not finished in time, so the server exits now; check its data disk");
+    process::exit(1);
 }
 
 // === impl Signals ===
@@ -39,6 +52,9 @@ impl Signals {
             signal = name,
             "shutting down: transferring leadership and finishing requests; send a second signal to stop immediately"
         );
+        if let Err(error) = thread::Builder::new().spawn(exit_after_timeout) {
+            warn!(%error, "cannot limit the time of the shutdown; if it hangs, send SIGKILL");
+        }
     }
 
     /// Waits for a second SIGTERM or SIGINT, which stops the server immediately.

@@ -22,6 +22,7 @@ mod facts;
 mod findings;
 mod former_holders;
 mod growth;
+mod guards;
 mod harness;
 mod imported_vms;
 mod interfaces;

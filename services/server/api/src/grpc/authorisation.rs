@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The kind of a caller, as determined from its client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Any caller on a listener that does not use client certificates.
+    /// A caller that may make changes on a listener that does not use client certificates.
     Local,
     /// A node's agent or CNI plugin.
     Node,

@@ -116,6 +116,8 @@ impl Replica for LocalReplica {
 
     fn record_vitals(&self, from: MemberId, vitals: Vitals) {
         self.backend.stale_backups.set(from, vitals.stale_backup_s);
+        let write_time = std::time::Duration::from_micros(vitals.sync_micros);
+        self.backend.stuck_disks.record(from, write_time);
         self.vitals_table.record(from, vitals);
     }
 

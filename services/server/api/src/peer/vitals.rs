@@ -4,7 +4,7 @@
 
 use berth_domain::id::{MemberId, Revision};
 use berth_proto::peer::v1;
-use berthd_leader::Backend;
+use berthd_leader::{Backend, StuckDisks};
 use berthd_replica::ticker;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -72,22 +72,31 @@ impl VitalsTable {
     }
 
     /// Periodically updates this replica's own health data. Runs until the task is aborted.
-    pub async fn keep_updated(&self, backend: &Backend) {
+    ///
+    /// `probe_time` returns how long a test write has been pending. That write finds a stuck disk
+    /// even while the raft log is idle.
+    pub async fn keep_updated(&self, backend: &Backend, probe_time: impl Fn() -> Duration) {
         let reads = &backend.reads;
         let mut ticks = ticker::every(UPDATE_INTERVAL);
         let mut stuck = StallTimer::default();
         loop {
             ticks.tick().await;
-            let seen = reads.read_stale(|_, status| {
-                let waits = status.batches_in_flight > 0;
-                (status.sync_micros, status.persisted_index, waits)
-            });
-            let Ok((usual, persisted, waits)) = seen.await else {
+            let seen = reads.read_stale(|_, status| status.clone());
+            let Ok(status) = seen.await else {
                 continue;
             };
-            let waited = stuck.waited(Instant::now(), persisted, waits);
+            let waits = status.batches_in_flight > 0;
+            let waited_micros = stuck.waited(Instant::now(), status.persisted_index, waits);
+            // The average only falls with further writes. Limit it, so that a disk which has
+            // recovered does not count as stuck in an idle cluster.
+            let average = Duration::from_micros(status.sync_micros).min(StuckDisks::AFTER / 2);
+            let pending = Duration::from_micros(waited_micros).max(probe_time());
+            let write_time = average.max(pending);
+            backend
+                .stuck_disks
+                .record(MemberId(status.member), write_time);
             self.pages().own = Vitals {
-                sync_micros: usual.max(waited),
+                sync_micros: u64::try_from(write_time.as_micros()).unwrap_or(u64::MAX),
                 history: reads.history().complete_through(),
                 stale_backup_s: backend.stale_backups.own(),
             };

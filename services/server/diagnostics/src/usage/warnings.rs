@@ -59,6 +59,7 @@ pub async fn list(
         let mut all = findings_of_this_server(&backend, &certificates, &name);
         all.extend(members(&ledger, &status, backend.reads.versions()));
         all.extend(stale_backups(&backend, &ledger, &status));
+        all.extend(stuck_disks(&backend, &ledger, &status));
         all.extend(clock_step(&ledger));
         all.extend(
             forecasts
@@ -215,6 +216,29 @@ fn stale_backups(backend: &Backend, ledger: &Ledger, status: &Status) -> Vec<Fin
             "this server's scheduled backups fail, and {newest}; look for `the scheduled backup failed` in its log, which names the cause"
         );
         Some(Finding::new(Reason::BackupStale, Subject::named("Member", &member.name), message))
+    });
+    findings.collect()
+}
+
+/// Reports the servers that cannot write. A silent server is left out, because its last report may
+/// be outdated, and it has a finding of its own.
+fn stuck_disks(backend: &Backend, ledger: &Ledger, status: &Status) -> Vec<Finding> {
+    let active = status
+        .members
+        .iter()
+        .filter(|progress| progress.recent_active);
+    let active = Vec::from_iter(
+        active
+            .map(|progress| progress.member)
+            .chain([status.member]),
+    );
+    let findings = ledger.members().filter(|member| active.contains(&member.id.0)).filter_map(|member| {
+        let stuck_s = backend.stuck_disks.of(member.id)?.as_secs();
+        let message = format!(
+            "this server's disk has not completed a write for {stuck_s} s, so the server adds nothing to a majority; do not stop another \
+             server. Check its disk, or see `berthctl member replace --help`"
+        );
+        Some(Finding::new(Reason::DiskStuck, Subject::named("Member", &member.name), message))
     });
     findings.collect()
 }

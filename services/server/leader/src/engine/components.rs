@@ -265,6 +265,7 @@ impl Components {
             cloud,
             disk,
             stale_backups: Default::default(),
+            stuck_disks: Default::default(),
             refusals: Default::default(),
             terway: Default::default(),
         }
