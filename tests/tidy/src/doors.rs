@@ -71,6 +71,13 @@ const DOORS: &[Door] = &[
         file: Some("loadtest/src/kubernetes/api.rs"),
         tests: &[],
     },
+    // berthctl runs kubectl, and parses its output into these types. It may not use `kube`.
+    Door {
+        packages: &["k8s-openapi"],
+        folder: "services/ctl",
+        file: None,
+        tests: &[],
+    },
     Door {
         packages: &["plotters*"],
         folder: "loadtest",
@@ -104,10 +111,10 @@ pub fn manifests(tree: &Tree) -> Vec<String> {
         .iter()
         .flat_map(|door| members.iter().map(move |member| (door, member)))
     {
-        let is_own = |own: &Door| own.folder == member.folder && own.packages == door.packages;
-        if DOORS.iter().any(is_own) {
-            continue;
-        }
+        let has_door = |name: &str| {
+            let mut doors = DOORS.iter();
+            doors.any(|other| other.folder == member.folder && matches(other, name))
+        };
         let excused = |name: &str| {
             door.tests
                 .iter()
@@ -121,7 +128,7 @@ pub fn manifests(tree: &Tree) -> Vec<String> {
             .dependencies
             .iter()
             .chain(tests)
-            .filter(|name| matches(door, name));
+            .filter(|name| matches(door, name) && !has_door(name));
         findings.extend(named.map(|name| {
             format!(
                 "{} depends on {name}; its door is {}",

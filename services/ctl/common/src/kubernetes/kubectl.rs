@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::process::{Child, Command, Output, Stdio};
 
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::json::{items, text};
@@ -31,14 +33,47 @@ impl Kubectl {
 
     /// Runs kubectl with `--output json`, and parses its output.
     pub fn json(&self, arguments: &[&str]) -> Result<Value, Error> {
+        self.read(arguments)
+    }
+
+    /// Runs kubectl with `--output json`, and parses its output into a `T`. Output that does not
+    /// fit `T` is an error, so it is never mistaken for a missing object.
+    pub fn read<T: DeserializeOwned>(&self, arguments: &[&str]) -> Result<T, Error> {
         let output = self.run(&[arguments, &["--output", "json"]].concat())?;
-        serde_json::from_slice(&output).map_err(|error| {
-            let command = arguments.join(" ");
-            Error::with_remedy(
-                format!("kubectl's output is not JSON: {error}"),
-                format!("inspect it with `kubectl {command} --output json`"),
-            )
-        })
+        parse(arguments, &output)
+    }
+
+    /// Fetches one object, or returns `None` if it does not exist. kubectl ignores `namespace` for
+    /// a cluster-scoped kind.
+    pub fn get<T: DeserializeOwned>(
+        &self,
+        namespace: &str,
+        kind: &str,
+        name: &str,
+    ) -> Result<Option<T>, Error> {
+        let arguments = ["get", kind, name, "--namespace", namespace];
+        let options = ["--ignore-not-found", "--output", "json"];
+        let output = self.run(&[&arguments[..], &options].concat())?;
+        if output.trim_ascii().is_empty() {
+            return Ok(None);
+        }
+        parse(&arguments, &output).map(Some)
+    }
+
+    /// Lists the objects of `kinds`, which are separated by commas. `options` are additional
+    /// kubectl arguments, such as a selector or `--all-namespaces`.
+    pub fn list<T: DeserializeOwned>(
+        &self,
+        namespace: &str,
+        kinds: &str,
+        options: &[&str],
+    ) -> Result<Vec<T>, Error> {
+        #[derive(Deserialize)]
+        struct List<T> {
+            items: Vec<T>,
+        }
+        let arguments = [&["get", kinds, "--namespace", namespace], options].concat();
+        Ok(self.read::<List<T>>(&arguments)?.items)
     }
 
     /// Returns the objects with this kind and name in `namespace`, or in all namespaces if that is
@@ -63,17 +98,18 @@ impl Kubectl {
         Ok(text(&review["status"]["userInfo"]["username"]).to_owned())
     }
 
-    pub fn create(&self, object: &Value) -> Result<(), Error> {
-        let text = object.to_string();
-        self.feed(&["create", "--filename", "-"], text.as_bytes())?;
+    pub fn create(&self, object: &impl Serialize) -> Result<(), Error> {
+        let json = serde_json::to_vec(object).map_err(Error::Json)?;
+        self.feed(&["create", "--filename", "-"], &json)?;
         Ok(())
     }
 
     /// Creates or updates `object` with a server-side apply. `options` are additional kubectl
     /// arguments.
-    pub fn apply(&self, object: &Value, options: &[&str]) -> Result<(), Error> {
+    pub fn apply(&self, object: &impl Serialize, options: &[&str]) -> Result<(), Error> {
         let arguments = [&["apply", "--server-side", "--filename", "-"], options].concat();
-        self.feed(&arguments, object.to_string().as_bytes())?;
+        let json = serde_json::to_vec(object).map_err(Error::Json)?;
+        self.feed(&arguments, &json)?;
         Ok(())
     }
 
@@ -116,6 +152,17 @@ impl Kubectl {
         let output = child.wait_with_output();
         output.map_err(|error| kubectl_error(arguments, &error.to_string()))
     }
+}
+
+/// Parses the JSON that kubectl printed when it was run with `arguments`.
+fn parse<T: DeserializeOwned>(arguments: &[&str], output: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(output).map_err(|error| {
+        let command = arguments.join(" ");
+        Error::with_remedy(
+            format!("kubectl's output is not the expected JSON: {error}"),
+            format!("inspect it with `kubectl {command} --output json`"),
+        )
+    })
 }
 
 /// Builds the error for a failed kubectl command. It includes only the first two arguments, which
