@@ -1,23 +1,37 @@
 //! Implements `kubectl berth uninstall`, which removes Berth regardless of how it was installed.
 //!
-//! The command uses only the Kubernetes API, so it needs no Berth server and no login. Every step
-//! can be repeated. The first step saves the installation's image and pod settings in a ConfigMap,
-//! so that a later run still knows them after Berth's workloads are gone.
+//! The command uses only the Kubernetes API, so it needs no Berth server and no login. `read`
+//! fetches the objects, `ownership` decides which of them Berth has made, `plan` chooses the next
+//! step, and `cluster` takes it. `driver` repeats this until the planner reports the end.
+//!
+//! The command can be interrupted at any point, and run again. Its first change saves the
+//! installation's image and pod settings in a ConfigMap, so that a later run still knows them after
+//! Berth's workloads are gone.
 
 mod chart;
 mod cluster;
+mod dependants;
+mod driver;
+mod facts;
+mod helm;
+mod inventory;
+mod losses;
+mod names;
 mod nodes;
-mod objects;
-mod purge;
+mod object;
+mod ownership;
+mod plan;
+mod read;
+mod record;
+mod report;
+#[cfg(test)]
+mod tests;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use berth_conventions::output::note;
 use clap::Args;
 use serde::Serialize;
-use serde_json::Value;
 
-use super::rebuild::ask;
 use berthctl_common::connection::Connection;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::kubectl::Kubectl;
@@ -25,7 +39,8 @@ use berthctl_common::output::Document;
 use berthctl_common::time;
 use chart::Chart;
 use cluster::Cluster;
-use nodes::Outcome;
+use driver::Request;
+use facts::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,7 +48,9 @@ Examples:
   kubectl berth uninstall --image registry.example.org/berth:0.8.0
   kubectl berth uninstall --purge
 
-Running pods keep their network, and the ledger stays for a later install. If a GitOps tool manages Berth, remove it there first.
+Running pods keep their addresses, and the ledger stays for a later install. Only objects that Berth made are deleted, and no namespace.
+If data, Services or BGP sessions would be lost, the command lists them and asks. Without a terminal, it then needs --yes.
+If a GitOps tool manages Berth, remove it there first.
 Here, --context is a kubectl context. If the command fails or is interrupted, run it again.";
 
 /// Remove Berth from Kubernetes and its nodes, however it was installed; runs `kubectl`
@@ -44,7 +61,7 @@ pub struct Uninstall {
     /// certificates, and all objects of Berth's kinds. No pod may use Berth any more
     #[arg(long)]
     purge: bool,
-    /// Do not ask for confirmation of --purge
+    /// Do not ask before deleting data, or before ending Services or BGP sessions
     #[arg(short, long)]
     yes: bool,
     /// Berth's namespace [default: that of the last install, or else berth]
@@ -80,76 +97,26 @@ impl Uninstall {
     pub fn run(self, connection: &Connection) -> Result<Box<dyn Document>, Error> {
         let chart = Chart::load()?;
         let kubectl = Kubectl::new(connection.context.clone());
-        let cluster = Cluster::find(kubectl, self.namespace.clone(), self.step_timeout)?;
-        let was_installed = !cluster.get("daemonset", "berth-agent")?.is_null();
-        let record = cluster.record(self.image.as_deref())?;
-        if self.purge {
-            self.confirm_purge(&cluster, &record)?;
-        }
-        cluster.store(&record);
-
-        note(&format!(
-            "deleting Berth's objects in the namespace {}",
-            cluster.namespace
-        ));
-        let mut notes = objects::remove(&cluster, &chart, &record)?;
-        let outcome = if record["container"]["image"].is_null() {
-            check_without_image(&cluster)?
-        } else {
-            nodes::clean(&cluster, &chart, &record, was_installed)?
+        let namespace = read::find_namespace(&kubectl, self.namespace.as_deref())?;
+        let mut cluster = Cluster {
+            kubectl,
+            chart: &chart,
+            namespace: &namespace,
+            is_confirmed: self.yes,
+            timeout: self.step_timeout,
+            last_step_at: Instant::now(),
         };
-        notes.push(outcome.describe());
-        if self.purge {
-            notes.extend(purge::run(&cluster, &chart, &record, &outcome)?);
-        } else if outcome != Outcome::NothingKnown {
-            notes.push(
-                "The ledger stays, so a later install gives static pods their addresses again. \
-                 `kubectl berth uninstall --purge` deletes it."
-                    .to_owned(),
-            );
-        }
+        let request = Request {
+            namespace: &namespace,
+            purges: self.purge,
+            image: self.image.as_deref(),
+        };
+        let (outcome, notes) = driver::run(&mut cluster, &chart, &request)?;
         Ok(Box::new(Uninstalled {
-            namespace: cluster.namespace,
+            namespace,
             nodes_clean: outcome == Outcome::Clean,
             purged: self.purge,
             notes,
         }))
     }
-
-    fn confirm_purge(&self, cluster: &Cluster, record: &Value) -> Result<(), Error> {
-        if objects::has_enis(cluster)? {
-            return Err(Error::with_remedy(
-                "Berth has ENIs in your cloud account, which only its ledger knows; nothing was changed",
-                "run `kubectl berth cloud release` first, for which Berth must be installed",
-            ));
-        }
-        let question = format!(
-            "Delete Berth's ledger with all static addresses and their history, all objects of berth.io, and on every node {}? \
-             This cannot be undone.",
-            purge::Folders::of(record).deleted.join(", ")
-        );
-        if self.yes || ask(&question)? {
-            return Ok(());
-        }
-        Err(Error::with_remedy(
-            "the deletion of the ledger was not confirmed, so nothing was changed",
-            "answer yes or add --yes; or leave --purge out, to keep the ledger",
-        ))
-    }
-}
-
-/// Decides the outcome when we do not know Berth's container image, which is needed to clean the
-/// nodes. If the cluster shows that Berth was installed, this returns an error. Otherwise there is
-/// nothing to clean.
-///
-/// The image is not guessed from the Nodes' `status.images`, because any user can add an image to
-/// that list by running a pod.
-fn check_without_image(cluster: &Cluster) -> Result<Outcome, Error> {
-    if cluster.get("configmap", "berth-node")?.is_null() && purge::volumes(cluster)?.is_empty() {
-        return Ok(Outcome::NothingKnown);
-    }
-    Err(Error::with_remedy(
-        "the nodes were not cleaned, because the cluster has no record of Berth's image",
-        "run this command again with --image REPOSITORY:TAG; `kubectl get nodes --output yaml` lists the nodes' images",
-    ))
 }

@@ -106,7 +106,8 @@ async fn only_a_deleted_daemon_set_hands_a_node_back() {
 }
 
 /// Promise: `uninstall` gives the clean-up the install's settings, also when it is repeated after
-/// the release is gone, and Helm can install again. An unconfirmed purge changes nothing.
+/// the release is gone, and Helm can install again. An unconfirmed purge changes nothing, and
+/// a user's object with the name of one of the chart's stays.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_uninstall_can_be_repeated() {
     let values = "image.repository=registry.example.org/berth,imagePullSecrets[0].name=key,\
@@ -117,6 +118,7 @@ async fn an_uninstall_can_be_repeated() {
         let outcome = api.run(&berthctl.to_string_lossy(), &["uninstall", option], "");
         outcome.expect_err("this cluster runs no pods")
     };
+    api.kubectl("create role berth-client --namespace=berth --verb=get --resource=pods");
     assert!(uninstall("--purge").contains("nothing was changed"));
     api.kubectl("get daemonset berth-agent --namespace=berth");
     for _ in 0..2 {
@@ -135,6 +137,8 @@ async fn an_uninstall_can_be_repeated() {
         }
         api.kubernetes.delete(CLEAN_UP).await;
     }
+    let roles = api.kubectl("get roles --namespace=berth --output=name");
+    assert!(roles.contains("/berth-client") && !roles.contains("/berth-agent"));
     assert_eq!(
         api.run("helm", &["list", "--short", "-nberth"], ""),
         Ok(String::new())

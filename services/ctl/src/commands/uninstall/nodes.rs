@@ -1,268 +1,203 @@
-//! Starts the DaemonSet that removes Berth from the nodes, and waits for the nodes to be clean. It
-//! does not wait for a node that is down, or whose pods still use Berth's network.
+//! Plans the work on the nodes: the DaemonSet that removes Berth from them (the clean-up), and the
+//! DaemonSet that deletes Berth's data. This module does no I/O. As in the module `plan`, `Err`
+//! holds the next step.
 //!
 //! A clean-up pod becomes ready when no pod on its node uses Berth. When the clean-up pod
 //! terminates, it removes the node's overlay tunnel. Pods on other nodes might still need that
 //! tunnel, so the DaemonSet must stay until all clean-up pods are ready.
 
-use berth_conventions::output::note;
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{ContainerState, Pod};
 
-use super::chart::{CLEAN_UP, Chart};
-use super::cluster::{Cluster, SYSTEM, as_list, is_terminating};
-use crate::kubernetes::node::Node;
-use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::{condition, items, name, text};
+use super::facts::{Facts, Obstacle, Outcome, Step};
+use super::inventory::Inventory;
+use super::names::{CLEAN_UP, DAEMON_SET, PURGE, Part, SYSTEM};
+use super::object::{Object, is_ready, node_of};
 
-/// How far the clean-up of the nodes has come.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Clean,
-    /// The cluster has neither Berth nor a record of it.
-    NothingKnown,
-    /// The clean-up DaemonSet in `namespace` cannot finish yet. `in_use` lists the nodes whose pods
-    /// still use Berth, and `down` lists the nodes that are unreachable.
-    Waiting {
-        namespace: String,
-        in_use: Vec<String>,
-        down: Vec<String>,
-    },
-}
-
-impl Outcome {
-    pub fn describe(&self) -> String {
-        let (namespace, in_use, down) = match self {
-            Self::Clean => return "Berth is uninstalled, and the nodes are clean.".to_owned(),
-            Self::NothingKnown => {
-                return "Berth is not installed. To clean the nodes all the same, name its image with --image.".to_owned();
-            }
-            Self::Waiting {
-                namespace,
-                in_use,
-                down,
-            } => (namespace, in_use, down),
-        };
-        let mut text = "Berth is uninstalled. ".to_owned();
-        if !in_use.is_empty() {
-            text += &format!(
-                "Pods on {} still use its network, and keep it until they end. If the cluster has another pod network, move them \
-                 there with `kubectl rollout restart`. ",
-                abridged(in_use)
-            );
-        }
-        if !down.is_empty() {
-            text += &format!("Bring {} back, or delete such Nodes. ", abridged(down));
-        }
-        text + &format!(
-            "The DaemonSet {namespace}/{CLEAN_UP} then removes the rest from the nodes, and deletes itself. Do not give Berth's \
-             subnets to another plugin before that."
-        )
+/// Cleans the nodes. It does not wait for a node that is down, or whose pods still use Berth.
+pub fn clean(facts: &Facts) -> Result<Outcome, Step> {
+    let inventory = &facts.inventory;
+    if let Some(namespace) = &facts.progress.clean_up_namespace {
+        return follow(inventory, namespace);
     }
-}
-
-fn abridged(nodes: &[String]) -> String {
-    match nodes {
-        [first, second, rest @ ..] if rest.len() > 1 => {
-            format!("{first}, {second} and {} more nodes", rest.len())
-        }
-        _ => nodes.join(", "),
-    }
-}
-
-/// Cleans the nodes. `was_installed` says whether the agents existed when this command began.
-pub fn clean(
-    cluster: &Cluster,
-    chart: &Chart,
-    record: &Value,
-    was_installed: bool,
-) -> Result<Outcome, Error> {
-    let mut working = None;
-    for namespace in [cluster.namespace.as_str(), SYSTEM] {
-        // Keep an earlier run's DaemonSet if it has a ready pod. Stopping that pod would remove its
-        // node's overlay tunnel, which pods on other nodes may still need.
-        let earlier = cluster.get_in(namespace, "daemonset", CLEAN_UP)?;
-        let has_ready_pod = earlier["status"]["numberReady"].as_u64() > Some(0);
-        if has_ready_pod && !was_installed && !is_terminating(&earlier) {
-            working = Some(namespace.to_owned());
-        } else {
-            delete(cluster, namespace)?;
-        }
-    }
-    let image = text(&record["container"]["image"]);
-    let namespace = match working {
-        Some(namespace) => namespace,
-        None => {
-            let namespace = choose_namespace(cluster, chart, record)?;
-            note(&format!(
-                "cleaning the nodes with {image}, in the namespace {namespace}"
-            ));
-            cluster.apply(&as_list(&chart.clean_up(record, &namespace)))?;
-            namespace
-        }
+    // Keep an earlier run's DaemonSet if it has a ready pod. Stopping that pod would remove its
+    // node's overlay tunnel, which pods on other nodes may still need.
+    let is_outdated = |object: &Object| {
+        let namespace = object.id.namespace.as_deref();
+        !namespace.is_some_and(|namespace| has_working_clean_up(inventory, namespace))
     };
-    cluster.wait(|| progress(cluster, &namespace))
-}
-
-fn delete(cluster: &Cluster, namespace: &str) -> Result<(), Error> {
-    let kinds = ["daemonset", "rolebinding", "role", "serviceaccount"];
-    cluster.delete(namespace, &kinds.map(|kind| format!("{kind}/{CLEAN_UP}")))
-}
-
-/// Chooses the namespace for the clean-up pods. Berth's own namespace is preferred, because it has
-/// already admitted the agents' pods and holds the image pull secrets. The alternative is
-/// `kube-system`.
-pub fn choose_namespace(cluster: &Cluster, chart: &Chart, record: &Value) -> Result<String, Error> {
-    let own = &cluster.namespace;
-    let found = cluster.get("namespace", own)?;
-    let is_active = !found.is_null() && !is_terminating(&found);
-    if is_active && admits(cluster, chart, record, own)? {
-        return Ok(own.clone());
+    let outdated = inventory.deletion(|part, object| part == Part::CleanUp && is_outdated(object));
+    if let Some(deletion) = outdated {
+        return Err(Step::Delete(deletion));
     }
-    if admits(cluster, chart, record, SYSTEM)? {
+    Err(match working_clean_up(inventory) {
+        Some(namespace) => Step::AdoptCleanUp(namespace.to_owned()),
+        None => Step::StartCleanUp(choose_namespace(facts)?),
+    })
+}
+
+/// Returns the namespace in which a clean-up has a ready pod.
+pub fn working_clean_up(inventory: &Inventory) -> Option<&str> {
+    let mut namespaces = [SYSTEM, inventory.home.as_str()].into_iter();
+    namespaces.find(|namespace| has_working_clean_up(inventory, namespace))
+}
+
+fn has_working_clean_up(inventory: &Inventory, namespace: &str) -> bool {
+    let set = inventory.find_in(namespace, DAEMON_SET, CLEAN_UP);
+    let rollout = set
+        .filter(|set| !set.is_terminating())
+        .and_then(Object::rollout);
+    rollout.is_some_and(|status| status.number_ready > 0)
+}
+
+/// Returns somebody else's object that the clean-up would overwrite if it ran in `namespace`.
+pub fn name_taken<'a>(inventory: &'a Inventory, namespace: &str) -> Option<&'a Object> {
+    let mut foreign = inventory.foreign(&[Part::CleanUp, Part::Purge]);
+    foreign.find(|object| object.is_in(namespace))
+}
+
+/// Chooses the namespace for the pods that work on the nodes. Berth's own namespace is preferred,
+/// because it has already admitted the agents' pods and holds the image pull secrets.
+fn choose_namespace(facts: &Facts) -> Result<String, Step> {
+    let inventory = &facts.inventory;
+    let home = &inventory.home;
+    let admits = |namespace: &str| match facts.progress.admissions.get(namespace) {
+        Some(is_admitted) => Ok(*is_admitted),
+        None => Err(Step::TryAdmission(namespace.to_owned())),
+    };
+    let is_active = inventory.is_namespace_active();
+    if name_taken(inventory, home).is_some() {
         return Ok(SYSTEM.to_owned());
     }
-    if !is_active {
-        cluster.wait(|| {
-            let is_gone = cluster.get("namespace", own)?.is_null();
-            let missing = || format!("the namespace {own} is still being deleted");
-            Ok(is_gone.then_some(()).ok_or_else(missing))
-        })?;
-        note(&format!(
-            "creating the namespace {own} again, because {SYSTEM} refuses the clean-up"
-        ));
-        let mut metadata = record["namespaceMetadata"].clone();
-        metadata["name"] = own.as_str().into();
-        cluster.apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}))?;
+    if is_active && admits(home)? {
+        return Ok(home.clone());
     }
-    // Use Berth's namespace even if the dry run was refused. The dry run creates the pod as the
-    // current user. An admission policy might refuse that, but still let the DaemonSet controller
-    // create the same pod.
-    Ok(own.clone())
-}
-
-/// Asks the API server, in a dry run, whether it would admit the DaemonSet and its pod.
-fn admits(
-    cluster: &Cluster,
-    chart: &Chart,
-    record: &Value,
-    namespace: &str,
-) -> Result<bool, Error> {
-    let mut set = chart.daemon_set(record, namespace);
-    let mut pod = set["spec"]["template"].clone();
-    pod["apiVersion"] = "v1".into();
-    pod["kind"] = "Pod".into();
-    pod["spec"]["serviceAccountName"] = Value::Null;
-    for object in [&mut set, &mut pod] {
-        object["metadata"]["name"] = "berth-cleanup-trial".into();
-        object["metadata"]["namespace"] = namespace.into();
+    if name_taken(inventory, SYSTEM).is_none() && admits(SYSTEM)? {
+        return Ok(SYSTEM.to_owned());
     }
-    let words = [
-        "create",
-        "--dry-run=server",
-        "--validate=false",
-        "--filename=-",
-    ];
-    let output = cluster
-        .kubectl
-        .output(&words, as_list(&[set, pod]).to_string().as_bytes())?;
-    // Accept a quota error in Berth's own namespace. The terminating agent pods may still count
-    // against the quota, and will soon be gone.
-    let is_full = String::from_utf8_lossy(&output.stderr).contains("exceeded quota");
-    Ok(output.status.success() || is_full && namespace == cluster.namespace)
+    match inventory.namespace() {
+        // Use Berth's namespace even if the dry run was refused. The dry run creates the pod as
+        // the current user. An admission policy might refuse that, but still let the DaemonSet
+        // controller create the same pod.
+        Some(_) if is_active => Ok(home.clone()),
+        Some(_) => Err(Step::wait(format!(
+            "the namespace {home} is still being deleted"
+        ))),
+        None => Err(Step::CreateNamespace),
+    }
 }
 
-/// Lists the pods of one of Berth's components.
-pub fn pods(cluster: &Cluster, namespace: &str, component: &str) -> Result<Vec<Value>, Error> {
-    let selector =
-        format!("--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component={component}");
-    cluster.list(namespace, &["pods", &selector])
-}
-
-/// Returns the number of nodes that the DaemonSet selects, once its controller has counted them.
-pub fn desired_count(set: &Value) -> Option<usize> {
-    set["status"]["observedGeneration"].as_u64()?;
-    usize::try_from(set["status"]["desiredNumberScheduled"].as_u64()?).ok()
-}
-
-fn progress(cluster: &Cluster, namespace: &str) -> Result<Result<Outcome, String>, Error> {
-    let set = cluster.get_in(namespace, "daemonset", CLEAN_UP)?;
-    let mut pods = pods(cluster, namespace, "cleanup")?;
-    let nodes = Node::list(&cluster.kubectl)?;
-    let is_down = |pod: &Value| {
-        let is_its = |node: &&Node| pod["spec"]["nodeName"] == *node.name;
-        nodes
-            .iter()
-            .find(is_its)
-            .is_some_and(|node| !node.is_reachable)
-    };
-    if set.is_null() {
+/// Waits for the clean-up that runs in `namespace`, and deletes it when it has finished.
+fn follow(inventory: &Inventory, namespace: &str) -> Result<Outcome, Step> {
+    let mut pods = inventory.pods(namespace, "cleanup");
+    let deletion =
+        inventory.deletion(|part, object| part == Part::CleanUp && object.is_in(namespace));
+    let Some(set) = inventory.find_in(namespace, DAEMON_SET, CLEAN_UP) else {
         // The DaemonSet is gone, but its pods do the last stage of the clean-up while they
         // terminate. Wait for them, except on nodes that are down.
-        if let Some(pod) = pods.iter().find(|pod| !is_down(pod)) {
-            return Ok(Err(format!(
-                "the pod {namespace}/{} is still stopping",
-                name(pod)
-            )));
-        }
-        delete(cluster, namespace)?;
-        return Ok(Ok(Outcome::Clean));
-    }
-    pods.retain(|pod| pod["metadata"]["ownerReferences"][0]["uid"] == set["metadata"]["uid"]);
-    let has_all_pods = desired_count(&set).is_some_and(|count| pods.len() >= count);
-    pods.retain(|pod| condition(pod, "Ready") != "True");
+        pods.retain(|pod| !inventory.is_node_down(pod));
+        await_end_of(pods)?;
+        return deletion.map_or(Ok(Outcome::Clean), |rest| Err(Step::Delete(rest)));
+    };
+    pods.retain(|pod| is_owned_by(pod, set));
+    let desired = set.rollout().map(|status| status.desired_number_scheduled);
+    let has_all_pods = desired.is_some_and(|count| pods.len() >= count as usize);
+    pods.retain(|pod| !is_ready(pod));
     if has_all_pods && pods.is_empty() {
-        // All pods are ready, so delete the DaemonSet. Normally the DaemonSet deletes itself, but
-        // one that was created as an Argo CD hook does not.
-        cluster.delete(namespace, &[format!("daemonset/{CLEAN_UP}")])?;
-        return Ok(Err("the clean-up is finishing".to_owned()));
+        // Normally the DaemonSet deletes itself, but one that was an Argo CD hook does not.
+        let finishing = || Step::wait("the clean-up is finishing".to_owned());
+        return Err(deletion.map_or_else(finishing, Step::Delete));
     }
-    let busy = pods
-        .iter()
-        .find(|pod| !is_down(pod) && !waits_for_pods(pod));
+    let (down, up): (Vec<&Pod>, Vec<&Pod>) =
+        pods.iter().partition(|pod| inventory.is_node_down(pod));
+    let busy = up.iter().copied().find(|pod| !waits_for_pods(pod));
     if busy.is_some() || !has_all_pods {
-        return Ok(Err(obstacle(cluster, &set, busy)?));
+        return Err(wait_for(set, busy));
     }
-    let (down, in_use): (Vec<&Value>, Vec<&Value>) = pods.iter().partition(|pod| is_down(pod));
-    let node_of = |pod: &Value| text(&pod["spec"]["nodeName"]).to_owned();
-    Ok(Ok(Outcome::Waiting {
+    let nodes = |pods: Vec<&Pod>| pods.iter().map(|pod| node_of(pod).to_owned()).collect();
+    Ok(Outcome::Waiting {
         namespace: namespace.to_owned(),
-        in_use: in_use.into_iter().map(node_of).collect(),
-        down: down.into_iter().map(node_of).collect(),
-    }))
+        in_use: nodes(up),
+        down: nodes(down),
+    })
+}
+
+/// Deletes Berth's data on every node.
+pub fn purge(facts: &Facts) -> Result<(), Step> {
+    let inventory = &facts.inventory;
+    let Some(namespace) = &facts.progress.purge_namespace else {
+        return Err(Step::StartPurge(choose_namespace(facts)?));
+    };
+    let pods = inventory.pods(namespace, "purge");
+    if facts.progress.has_purged_nodes {
+        return await_end_of(pods);
+    }
+    let set = inventory.find_in(namespace, DAEMON_SET, PURGE);
+    let deletion = inventory.deletion(|part, _| part == Part::Purge);
+    let Some((set, deletion)) = set.zip(deletion) else {
+        return Err(Step::refuse(
+            format!("the DaemonSet {namespace}/{PURGE} was deleted before it had finished"),
+            "make sure that nothing installs Berth again, and run this command again",
+        ));
+    };
+    let rollout = set.rollout();
+    if rollout.is_some_and(|status| status.number_ready == status.desired_number_scheduled) {
+        return Err(Step::FinishPurge(deletion));
+    }
+    Err(wait_for(set, pods.into_iter().find(|pod| !is_ready(pod))))
+}
+
+/// Waits until `pods` are gone.
+pub fn await_end_of(pods: Vec<&Pod>) -> Result<(), Step> {
+    pods.first().map_or(Ok(()), |pod| {
+        Err(Step::wait(format!(
+            "the pod {} is still stopping",
+            full_name(pod)
+        )))
+    })
+}
+
+fn is_owned_by(pod: &Pod, set: &Object) -> bool {
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    owners.any(|owner| Some(&owner.uid) == set.metadata.uid.as_ref())
+}
+
+/// Returns the names and states of the pod's init containers.
+fn init_states(pod: &Pod) -> impl Iterator<Item = (&str, &ContainerState)> {
+    let statuses = pod
+        .status
+        .iter()
+        .flat_map(|status| &status.init_container_statuses);
+    statuses
+        .flatten()
+        .filter_map(|status| Some((status.name.as_str(), status.state.as_ref()?)))
 }
 
 /// Returns true if this clean-up pod is waiting for other pods on its node that still use Berth.
 /// The init container `start` reports the number of such pods in its termination message.
-fn waits_for_pods(pod: &Value) -> bool {
-    let state = |container: &str| {
-        let mut all = items(&pod["status"]["initContainerStatuses"]);
-        all.find(|status| status["name"] == container)
-            .map_or(&Value::Null, |status| &status["state"])
-    };
-    let count = text(&state("start")["terminated"]["message"]).parse::<usize>();
-    count.is_ok_and(|count| count > 0) && state("wait")["running"].is_object()
+fn waits_for_pods(pod: &Pod) -> bool {
+    let state =
+        |wanted| init_states(pod).find_map(|(name, state)| (name == wanted).then_some(state));
+    let message = state("start").and_then(|state| state.terminated.as_ref()?.message.as_ref());
+    let count = message.and_then(|message| message.parse::<usize>().ok());
+    count > Some(0) && state("wait").is_some_and(|state| state.running.is_some())
 }
 
-/// Explains why a DaemonSet has not finished. `pod` is one of its pods that is not ready, if any.
-pub fn obstacle(cluster: &Cluster, set: &Value, pod: Option<&Value>) -> Result<String, Error> {
-    let namespace = text(&set["metadata"]["namespace"]);
-    if let Some(pod) = pod {
-        let waiting = items(&pod["status"]["initContainerStatuses"])
-            .find_map(|status| status["state"]["waiting"]["message"].as_str());
-        let reason = waiting.unwrap_or("see its events and logs");
-        return Ok(format!(
-            "the pod {namespace}/{} is not ready: {reason}",
-            name(pod)
-        ));
-    }
-    let uid = text(&set["metadata"]["uid"]);
-    let selector = format!("--field-selector=involvedObject.uid={uid},reason=FailedCreate");
-    let events = cluster.list(namespace, &["events", &selector])?;
-    let reason = events
-        .last()
-        .map_or("see its events", |event| text(&event["message"]));
-    Ok(format!(
-        "the DaemonSet {namespace}/{} lacks pods: {reason}",
-        name(set)
-    ))
+/// Waits for a DaemonSet that has not finished. `pod` is one of its pods that is not ready, if any.
+fn wait_for(set: &Object, pod: Option<&Pod>) -> Step {
+    let Some(pod) = pod else {
+        return Step::Wait(Obstacle::MissingPods {
+            set: set.id.clone(),
+            uid: set.metadata.uid.clone().unwrap_or_default(),
+        });
+    };
+    let message =
+        init_states(pod).find_map(|(_, state)| state.waiting.as_ref()?.message.as_deref());
+    let reason = message.unwrap_or("see its events and logs");
+    Step::wait(format!("the pod {} is not ready: {reason}", full_name(pod)))
+}
+
+fn full_name(pod: &Pod) -> String {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    format!("{namespace}/{name}")
 }
