@@ -3,6 +3,7 @@ Argo CD waits until it is ready, and would create it again if it went earlier. *
 {{- define "berth.cleanupMetadata" -}}
 name: berth-cleanup
 namespace: {{ index . 0 }}
+labels: {berth.io/owned: "true"}
 annotations:
   helm.sh/hook: post-delete
   helm.sh/hook-weight: {{ quote (index . 2) }}

@@ -6,7 +6,8 @@
 {{- if and (eq (last .) "server") (include "berth.followsNodes" $root) }}
   {{- $_ := set $own "berth.io/follows-nodes" (include "berth.followsNodes" $root) }}
 {{- end }}
-{{- include "berth.metadata" (list (last .) $values.labels (merge $own ($values.annotations | default dict))) }}
+{{- $labels := merge (dict "berth.io/owned" "true") ($values.labels | default dict) }}
+{{- include "berth.metadata" (list (last .) $labels (merge $own ($values.annotations | default dict))) }}
 {{- end }}
 
 {{/*

@@ -28,6 +28,7 @@ kind: ResourceQuota
 metadata:
   name: berth-critical-pods
   namespace: {{ $namespace }}
+  labels: {berth.io/owned: "true"}
 spec:
   hard: {pods: 1M}
   scopeSelector:

@@ -4,12 +4,14 @@ kind: ServiceAccount
 metadata:
   name: berth-agent
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 ---
 # It asks for the certificate of its own node; the operator signs no other. Events say what is wrong with the node's network.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-agent
+  labels: {berth.io/owned: "true"}
   annotations:
     {{- include "berth.versionAnnotation" . | nindent 4 }}
 rules:
@@ -35,6 +37,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: berth-agent
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-agent}
 subjects:
   - {kind: ServiceAccount, name: berth-agent, namespace: {{ .Release.Namespace }}}
@@ -45,6 +48,7 @@ kind: Role
 metadata:
   name: berth-agent
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
   annotations:
     {{- include "berth.versionAnnotation" . | nindent 4 }}
 rules:
@@ -59,6 +63,7 @@ kind: RoleBinding
 metadata:
   name: berth-agent
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-agent}
 subjects:
   - {kind: ServiceAccount, name: berth-agent, namespace: {{ .Release.Namespace }}}

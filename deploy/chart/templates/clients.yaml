@@ -12,6 +12,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-client
+  labels: {berth.io/owned: "true"}
 rules:
   - apiGroups: [certificates.k8s.io]
     resources: [certificatesigningrequests]
@@ -21,6 +22,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: berth-client
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-client}
 subjects: {{ toJson $subjects }}
 ---
@@ -30,6 +32,7 @@ kind: Role
 metadata:
   name: berth-client
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 rules:
   - apiGroups: [""]
     resources: [configmaps]
@@ -41,6 +44,7 @@ kind: RoleBinding
 metadata:
   name: berth-client
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-client}
 subjects: {{ toJson $subjects }}
 {{- end }}

@@ -6,6 +6,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: {{ $kind.names.plural }}.berth.io
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     {{- include "berth.versionAnnotation" $ | nindent 4 }}

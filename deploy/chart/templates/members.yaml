@@ -15,6 +15,7 @@ apiVersion: {{ $api }}
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -50,6 +51,7 @@ apiVersion: {{ $api }}
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $name }}
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
 spec:

@@ -7,6 +7,7 @@ metadata:
   name: berth-{{ $component }}
   namespace: {{ $.Release.Namespace }}
   labels:
+    berth.io/owned: "true"
     {{- include "berth.labels" $component | nindent 4 }}
 spec:
   clusterIP: None
@@ -23,7 +24,7 @@ kind: ServiceMonitor
 metadata:
   name: berth
   namespace: {{ $.Release.Namespace }}
-  labels: {{ toJson .labels }}
+  labels: {{ merge (dict "berth.io/owned" "true") (.labels | default dict) | toJson }}
 spec:
   selector:
     matchLabels:
@@ -44,7 +45,7 @@ kind: PrometheusRule
 metadata:
   name: berth
   namespace: {{ .Release.Namespace }}
-  labels: {{ .Values.metrics.prometheusRule.labels | default dict | toJson }}
+  labels: {{ merge (dict "berth.io/owned" "true") (.Values.metrics.prometheusRule.labels | default dict) | toJson }}
 spec:
   {{- .Files.Get "alerts.yaml" | trim | nindent 2 }}
 {{- end }}

@@ -5,6 +5,7 @@ kind: NetworkPolicy
 metadata:
   name: berth
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: berth}

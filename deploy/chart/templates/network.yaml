@@ -25,6 +25,7 @@ kind: ConfigMap
 metadata:
   name: berth-network
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
   annotations:
     {{- include "berth.versionAnnotation" . | nindent 4 }}
 data:

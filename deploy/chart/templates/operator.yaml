@@ -4,11 +4,13 @@ kind: ServiceAccount
 metadata:
   name: berth-operator
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-operator
+  labels: {berth.io/owned: "true"}
   annotations:
     {{- include "berth.versionAnnotation" . | nindent 4 }}
 rules:
@@ -146,6 +148,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: berth-operator
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-operator}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: {{ .Release.Namespace }}}
@@ -156,6 +159,7 @@ kind: Role
 metadata:
   name: berth-operator
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
   annotations:
     {{- include "berth.versionAnnotation" . | nindent 4 }}
 rules:
@@ -265,6 +269,7 @@ kind: RoleBinding
 metadata:
   name: berth-operator
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-operator}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: {{ .Release.Namespace }}}

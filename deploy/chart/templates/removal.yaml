@@ -4,6 +4,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-removal
+  labels: {berth.io/owned: "true"}
 rules:
   - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles, clusterrolebindings], resourceNames: [berth-finalizers], verbs: [create, patch, delete]}
   - {apiGroups: [""], resources: [services], resourceNames: [berth-0, berth-1, berth-2], verbs: [create, patch]}
@@ -15,6 +16,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: berth-removal
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-removal}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: {{ .Release.Namespace }}}
@@ -24,6 +26,7 @@ kind: Role
 metadata:
   name: berth-removal
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 rules:
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [berth-finalizers], verbs: [create, patch, delete]}
   - {apiGroups: [""], resources: [serviceaccounts/token], resourceNames: [berth-finalizers], verbs: [create]}
@@ -33,6 +36,7 @@ kind: RoleBinding
 metadata:
   name: berth-removal
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-removal}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: {{ .Release.Namespace }}}

@@ -13,6 +13,7 @@ apiVersion: {{ $api }}
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -56,6 +57,7 @@ apiVersion: {{ $api }}
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $name }}
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
 spec:

@@ -5,6 +5,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-scheduling
+  labels: {berth.io/owned: "true"}
 rules:
   - apiGroups: [""]
     resources: [nodes/status]
@@ -20,6 +21,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: berth-scheduling
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-scheduling}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: {{ .Release.Namespace }}}
@@ -30,6 +32,7 @@ kind: Service
 metadata:
   name: berth-admission
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 spec:
   selector:
     {{- include "berth.labels" "operator" | nindent 4 }}
@@ -41,6 +44,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
   name: berth-admission
+  labels: {berth.io/owned: "true"}
 {{- end }}
 {{- else if eq $enabled "true" }}
 {{- fail "scheduling.enabled has no effect unless Berth is the pod network on a cloud's ENIs; set cloud.vSwitches, or remove scheduling.enabled" }}

@@ -4,6 +4,7 @@ kind: ServiceAccount
 metadata:
   name: berth
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 automountServiceAccountToken: false
 ---
 # For people and programs in the cluster; the leader is found by itself.
@@ -13,6 +14,7 @@ metadata:
   name: berth
   namespace: {{ .Release.Namespace }}
   labels:
+    berth.io/owned: "true"
     {{- include "berth.labels" "server" | nindent 4 }}
 spec:
   selector:
@@ -30,6 +32,7 @@ kind: Service
 metadata:
   name: berth-{{ . }}
   namespace: {{ $.Release.Namespace }}
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     # Argo CD must not delete it in a sync that is refused.
@@ -48,6 +51,7 @@ kind: PodDisruptionBudget
 metadata:
   name: berth
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 spec:
   maxUnavailable: 1
   selector:
@@ -63,6 +67,7 @@ kind: PodDisruptionBudget
 metadata:
   name: berth-voter
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
 spec:
   maxUnavailable: 0
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -78,6 +83,7 @@ kind: ConfigMap
 metadata:
   name: berth-server
   namespace: {{ .Release.Namespace }}
+  labels: {berth.io/owned: "true"}
   annotations:
     {{- include "berth.versionAnnotation" . | nindent 4 }}
 data:
@@ -287,6 +293,7 @@ apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
   name: berth
+  labels: {berth.io/owned: "true"}
 provisioner: berth.io/host-path
 volumeBindingMode: WaitForFirstConsumer
 reclaimPolicy: Retain

@@ -13,6 +13,7 @@ kind: ClusterRole
 metadata:
   name: berth-view
   labels:
+    berth.io/owned: "true"
     {{- include "berth.labels" "teams" | nindent 4 }}
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -27,6 +28,7 @@ kind: ClusterRole
 metadata:
   name: berth-edit
   labels:
+    berth.io/owned: "true"
     {{- include "berth.labels" "teams" | nindent 4 }}
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:

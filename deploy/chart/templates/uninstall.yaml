@@ -1,5 +1,6 @@
 {{- define "berth.uninstall" -}}
 name: berth-uninstall
+labels: {berth.io/owned: "true"}
 annotations:
   helm.sh/hook: post-delete
   helm.sh/hook-weight: {{ quote . }}

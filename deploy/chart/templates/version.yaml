@@ -1,5 +1,6 @@
 {{- define "berth.versionPolicyMetadata" -}}
 name: {{ .Release.Name }}-version.{{ .Release.Namespace }}
+labels: {berth.io/owned: "true"}
 annotations:
   helm.sh/resource-policy: keep
   argocd.argoproj.io/sync-options: Prune=false

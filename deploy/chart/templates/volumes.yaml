@@ -5,6 +5,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
+  labels: {berth.io/owned: "true"}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -21,6 +22,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $name }}
+  labels: {berth.io/owned: "true"}
 spec:
   policyName: {{ $name }}
   validationActions: [Deny]

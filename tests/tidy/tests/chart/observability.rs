@@ -73,7 +73,7 @@ fn the_chart_installs_the_alerts() {
     let (_, object) = text.split_once(KIND).expect("the object");
     let rules = std::fs::read_to_string(deploy().join("monitoring/alerts.yaml")).expect("readable");
     assert!(object.contains(&rules.trim().replace('\n', "\n  ")));
-    assert!(object.contains(r#"labels: {"release":"ours"}"#));
+    assert!(object.contains(r#"labels: {"berth.io/owned":"true","release":"ours"}"#));
     assert!(with(&[ENABLED, "metrics.prometheusRule.labels=null"]).contains(KIND));
     assert!(!with(&["metrics.prometheusRule=null"]).contains(KIND));
     let refusal = rendered(&[PLAIN[0], ENABLED]).expect_err("no metrics");

@@ -52,7 +52,8 @@ fn pattern(object: &Value) -> String {
     format!("{kind}{}/{name}", group.unwrap_or_default())
 }
 
-/// Promise: the command's description of the chart is current, and no template is missing from it.
+/// Promise: the command's description of the chart is current, no template is missing from it, and
+/// every object has the label by which the command recognizes it.
 #[test]
 fn the_command_knows_the_chart() {
     let manifests = manifests();
@@ -70,6 +71,11 @@ fn the_command_knows_the_chart() {
     let mut deleted = BTreeSet::new();
     let mut kept = BTreeSet::new();
     for object in manifests.iter().flat_map(|text| objects(text)) {
+        assert!(
+            object["metadata"]["labels"]["berth.io/owned"] == "true",
+            "give {} the label berth.io/owned: \"true\", or an uninstall may leave it behind",
+            pattern(&object)
+        );
         let annotations = &object["metadata"]["annotations"];
         if annotations["helm.sh/resource-policy"] == "keep" {
             kept.insert(pattern(&object));
