@@ -154,9 +154,9 @@ pub enum Command {
     /// Remove Berth's finalizer from all objects, so that they can be deleted. Run this after the
     /// last operator has stopped
     RemoveFinalizers,
-    /// Delete these folders and /var/lib/berth-agent on a node that has just been cleaned; used by
-    /// `kubectl berth uninstall --purge`. Run this in a privileged init container that can see the
-    /// node's processes
+    /// Delete Berth's files in these folders, and /var/lib/berth-agent, on a node that has just
+    /// been cleaned; used by `kubectl berth uninstall --purge`. Run this in a privileged init
+    /// container that can see the node's processes
     DeleteFolders {
         /// The folders' paths on the node
         #[arg(required = true, value_name = "FOLDER")]

@@ -90,7 +90,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     (
         "berth-operator-node",
-        &["berth-client", "berth-datapath", "berth-proto"],
+        &[
+            "berth-client",
+            "berth-datapath",
+            "berth-disks",
+            "berth-proto",
+        ],
     ),
     ("berth-operator-planner", &["berth-disks"]),
     (

@@ -1,7 +1,7 @@
 //! Removes Berth from a node. This module has two jobs:
 //! - If the agents' DaemonSet is deleted without the uninstall hooks, the module removes Berth's
 //!   CNI configuration. New pods then use the node's other pod network.
-//! - When Berth is removed completely, the module deletes Berth's folders.
+//! - When Berth is removed completely, the module deletes Berth's data.
 //!
 //! The first job needs two containers of the agent's pod. The `node` container has a Kubernetes
 //! token, so it can find out whether the DaemonSet was deleted. The `install` container can change
@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_conventions::conflist_removal::{remove_conflist, successor};
+use berth_disks::folder::{has_data, is_volume};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -100,8 +101,8 @@ async fn hand_back(verdict: &Path, installed: impl Iterator<Item = &Path>) {
     }
 }
 
-/// Deletes each folder with its contents, and then the agent's `state_dir`. A folder that is a
-/// mount point is only emptied.
+/// Deletes the servers' volumes and backups from `folders`, and then the agent's `state_dir` with
+/// all its contents. A folder stays if it holds other files, or if it is a mount point.
 ///
 /// The folders are deleted only if the node has been cleaned up and no agent has started since
 /// then. This protects the data of a new installation. An interrupted removal can leave a pod
@@ -116,14 +117,68 @@ pub fn delete_folders(folders: &[PathBuf], state_dir: &Path) -> io::Result<()> {
     }
     let others = folders.iter().map(PathBuf::as_path);
     for folder in others.filter(|path| *path != state_dir).chain([state_dir]) {
-        if let Err(error) = fs::remove_dir_all(folder)
-            && ![ErrorKind::NotFound, ErrorKind::ResourceBusy].contains(&error.kind())
+        let deleted = if folder == state_dir {
+            fs::remove_dir_all(folder)
+        } else {
+            delete_own_files(folder).and_then(|()| fs::remove_dir(folder))
+        };
+        let expected = [
+            ErrorKind::NotFound,
+            ErrorKind::ResourceBusy,
+            ErrorKind::DirectoryNotEmpty,
+            // The folder's path is a symbolic link.
+            ErrorKind::NotADirectory,
+        ];
+        if let Err(error) = deleted
+            && !expected.contains(&error.kind())
         {
             let message = format!("cannot delete {}: {error}", folder.display());
             return Err(io::Error::new(error.kind(), message));
         }
     }
     Ok(())
+}
+
+/// Deletes the servers' volumes and their scheduled backups in `folder`.
+fn delete_own_files(folder: &Path) -> io::Result<()> {
+    // A volume is renamed before it is deleted, because a partly deleted one may no longer be
+    // recognized. The servers use the same name for that.
+    let trash = folder.join("deleting");
+    if trash.is_dir() {
+        fs::remove_dir_all(&trash)?;
+    }
+    for name in file_names(folder)? {
+        let path = folder.join(&name);
+        if is_backup(&name) && path.is_file() {
+            fs::remove_file(path)?;
+        } else if is_volume(&name) && path.is_dir() && is_servers_data(&path)? {
+            fs::rename(path, &trash)?;
+            fs::remove_dir_all(&trash)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns true for the names that servers give to finished and unfinished backups.
+fn is_backup(name: &str) -> bool {
+    let has_all_parts = name.split('_').count() == 5;
+    name.starts_with("berth_") && name.ends_with(".snapshot") && has_all_parts
+        || name.starts_with("backup-of-berth-") && name.ends_with(".partial")
+}
+
+/// Returns true if the folder holds a server's data, or if its server never got that far. Other
+/// provisioners name their volumes as Berth does, so the folder's name is not enough.
+fn is_servers_data(volume: &Path) -> io::Result<bool> {
+    let names = file_names(volume)?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    let is_unused = names.iter().all(|name| name == "lock");
+    Ok(has_data(volume) || has("log.witness") || has("creating") || is_unused)
+}
+
+fn file_names(folder: &Path) -> io::Result<Vec<String>> {
+    let entries = fs::read_dir(folder)?;
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    names.collect()
 }
 
 #[cfg(test)]
@@ -146,6 +201,40 @@ mod tests {
         fs::write(state.join(CLEANING_UP), "").expect("written");
         delete_folders(&ledger, &state).expect("deleted");
         assert!(!ledger[0].exists() && !state.exists());
+    }
+
+    /// Promise: other programs' files in Berth's folders stay, also a volume that is named like a
+    /// server's. The servers' volumes and backups go (control).
+    #[test]
+    fn other_programs_files_stay() {
+        let root = TempDir::new().expect("a folder");
+        let state = root.path().join("agent");
+        let shared = [root.path().join("berth")];
+        let write = |path: PathBuf| {
+            fs::create_dir_all(path.parent().expect("a parent")).expect("made");
+            fs::write(&path, "").expect("written");
+            path
+        };
+        write(state.join(CLEANING_UP));
+        let volume = |number: u8, file: &str| format!("pvc-{number:036}/{file}");
+        let own_files = [
+            volume(1, "identity"),
+            volume(1, "note"),
+            volume(2, "lock"),
+            "berth_2026-01-31T14-02-11Z_7_prod_berth-0.snapshot".to_owned(),
+            "backup-of-berth-0.partial".to_owned(),
+        ];
+        let other_files = [
+            volume(3, "PG_VERSION"),
+            "minio/format.json".to_owned(),
+            "berth_final.snapshot".to_owned(),
+        ];
+        let own_files = own_files.map(|name| write(shared[0].join(name)));
+        let other_files = other_files.map(|name| write(shared[0].join(name)));
+        delete_folders(&shared, &state).expect("deleted");
+        assert!(other_files.iter().all(|path| path.exists()));
+        assert!(!own_files.iter().any(|path| path.exists()));
+        assert_eq!(file_names(&shared[0]).expect("listed").len(), 3);
     }
 
     /// Promise: the conflist goes only after the verdict, and only if another network takes over.
