@@ -174,6 +174,7 @@ impl Candidate {
         lease.metadata.managed_fields = None;
         fill(lease.spec.get_or_insert_default(), record);
         if is_new {
+            crate::owned::mark(&mut lease);
             with_timeout(self.leases.create(&parameters, &lease)).await?;
         } else {
             with_timeout(self.leases.replace(name, &parameters, &lease)).await?;

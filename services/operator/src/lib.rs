@@ -47,6 +47,7 @@ mod lease;
 mod network;
 mod objects;
 mod own_files;
+mod owned;
 mod pauses;
 mod runner;
 mod scheduling;

@@ -309,6 +309,7 @@ async fn write(
     if exists {
         with_timeout(maps.replace(RECORD, &options, &record)).await
     } else {
+        crate::owned::mark(&mut record);
         with_timeout(maps.create(&options, &record)).await
     }
 }

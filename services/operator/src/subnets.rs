@@ -108,6 +108,7 @@ pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
         ..ConfigMap::default()
     };
     note.metadata.name = Some(CLUSTER_CONFIG_MAP.to_owned());
+    crate::owned::mark(&mut note);
     match with_timeout(notes.create(&PostParams::default(), &note)).await {
         Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
         _ => Ok(()),

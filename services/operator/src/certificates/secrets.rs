@@ -213,6 +213,7 @@ impl Secrets {
             ..Secret::default()
         };
         secret.metadata.name = Some(AUTHORITY.to_owned());
+        crate::owned::mark(&mut secret);
         match with_timeout(self.secrets.create(&PostParams::default(), &secret)).await {
             Ok(made) => {
                 info!("created a certificate authority in the Secret {AUTHORITY}");
@@ -314,6 +315,7 @@ where
     object.meta_mut().name = Some(name.to_owned());
     object.meta_mut().managed_fields = None;
     if is_new {
+        crate::owned::mark(&mut object);
         with_timeout(api.create(&PostParams::default(), &object)).await?;
     } else {
         with_timeout(api.replace(name, &PostParams::default(), &object)).await?;

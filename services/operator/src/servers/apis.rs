@@ -115,7 +115,10 @@ where
     let parameters = PostParams::default();
     match object.meta_mut().name.replace(name.to_owned()) {
         Some(_) => with_timeout(api.replace(name, &parameters, &object)).await,
-        None => with_timeout(api.create(&parameters, &object)).await,
+        None => {
+            crate::owned::mark(&mut object);
+            with_timeout(api.create(&parameters, &object)).await
+        }
     }
 }
 

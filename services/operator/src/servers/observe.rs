@@ -158,12 +158,12 @@ impl Objects {
         };
         let mut with_servers = servers.iter().filter_map(|server| self.node(server.node()));
         let second = operators.get(1).and_then(|pod| pod.spec.as_ref());
-        // A disruption budget without an owner reference was created by the user, so leave it
-        // alone.
-        let is_foreign = self
-            .budget
-            .iter()
-            .any(|own| own.metadata.owner_references.is_none());
+        // A disruption budget that the servers' StatefulSet does not own was created by the user or
+        // by another controller, so leave it alone.
+        let is_foreign = self.budget.iter().any(|budget| {
+            let mut owners = budget.owner_references().iter();
+            !owners.any(|owner| Some(&owner.uid) == self.set.metadata.uid.as_ref())
+        });
         Ok(Operators {
             size: scale
                 .spec

@@ -46,7 +46,8 @@ pub async fn provision(
         Some(former) if is_released(&former) => delete(&apis.volumes, &former).await?,
         Some(_) => {}
         None => {
-            let volume = volume(claim, nodes::hostname(node), parent, folder)?;
+            let mut volume = volume(claim, nodes::hostname(node), parent, folder)?;
+            crate::owned::mark(&mut volume);
             with_timeout(apis.volumes.create(&PostParams::default(), &volume)).await?;
         }
     }

@@ -17,6 +17,7 @@ use super::cleanup::NAME as CLEANUP;
 use super::wait::unready_count;
 use crate::arguments::Arguments;
 use crate::failure::{Failure, with_timeout};
+use crate::owned;
 use crate::runner::Runner;
 
 const UNINSTALL: &str = "berth-uninstall";
@@ -51,6 +52,7 @@ async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failur
     else {
         return Ok(false);
     };
+    let mut hooks = Vec::new();
     for (kind, name) in [
         (ApiResource::erase::<Job>(&()), UNINSTALL),
         (ApiResource::erase::<DaemonSet>(&()), PURGE),
@@ -64,18 +66,36 @@ async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failur
     ] {
         let all = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
         let found = with_timeout(all.list(&named(name))).await?;
-        for hook in found.iter().filter(|object| is_leftover(object, &agents)) {
-            // Do not delete a clean-up DaemonSet with ready pods until all agents are ready. A
-            // ready clean-up pod removes the node's tunnel device when it stops, unless a new agent
-            // has already started on that node.
-            let has_ready_pods = hook.data["status"]["numberReady"].as_u64() > Some(0);
-            if has_ready_pods && unready_count(&agents) != Some(0) {
-                return Ok(false);
-            }
-            delete(kubernetes, &kind, hook).await?;
+        let leftovers = found.into_iter().filter(|hook| is_leftover(hook, &agents));
+        hooks.extend(leftovers.map(|hook| (kind.clone(), hook)));
+    }
+    for (kind, hook) in hooks.iter().filter(|(_, hook)| is_berths(hook, &hooks)) {
+        // Do not delete a clean-up DaemonSet with ready pods until all agents are ready. A ready
+        // clean-up pod removes the node's tunnel device when it stops, unless a new agent has
+        // already started on that node.
+        let has_ready_pods = hook.data["status"]["numberReady"].as_u64() > Some(0);
+        if has_ready_pods && unready_count(&agents) != Some(0) {
+            return Ok(false);
         }
+        delete(kubernetes, kind, hook).await?;
     }
     Ok(true)
+}
+
+/// Returns true if Berth has made the hook, and not another chart that uses the same name. Up to
+/// release 0.9.0, only the pod templates of Berth's hooks had a label. An account or a role without
+/// a label counts if such a workload is among `all` hooks, in the same namespace.
+fn is_berths(hook: &DynamicObject, all: &[(ApiResource, DynamicObject)]) -> bool {
+    let runs_berth = |object: &DynamicObject| {
+        object.data["spec"]["template"]["metadata"]["labels"]["app.kubernetes.io/name"] == "berth"
+    };
+    let is_beside =
+        |other: &DynamicObject| hook.namespace().is_none() || hook.namespace() == other.namespace();
+    let is_workload = hook.data.get("spec").is_some();
+    let mut others = all.iter().map(|(_, other)| other);
+    owned::is_marked(hook)
+        || runs_berth(hook)
+        || !is_workload && others.any(|other| runs_berth(other) && is_beside(other))
 }
 
 /// Returns true if the object is a post-delete hook that is older than the agents' DaemonSet. A

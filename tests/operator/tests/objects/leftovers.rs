@@ -27,18 +27,17 @@ async fn kept_by_operator(api: &Api) -> Vec<String> {
     all.lines().filter(is_hook).map(str::to_owned).collect()
 }
 
-/// Promise: the operator deletes all hooks that are older than its install. Controls: younger hooks stay, as does a user's namesake.
+/// Promise: the operator deletes all hooks that are older than its install. Controls: younger hooks stay, as does another chart's hook of the same name.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_install_deletes_earlier_hooks() {
     let api = Api::start().await;
     api.kubectl("create serviceaccount berth-cleanup --namespace=shop");
+    api.kubectl("annotate serviceaccount berth-cleanup --namespace=shop helm.sh/hook=post-delete");
     let hooks = api.run("helm", &["get", "hooks", "berth", "--namespace=berth"], "");
-    api.run(
-        "kubectl",
-        &["create", "--filename=-"],
-        &hooks.expect("hooks"),
-    )
-    .expect("valid");
+    // The hooks of release 0.9.0 have no label.
+    let hooks = hooks.expect("hooks").replace("berth.io/owned", "unrelated");
+    api.run("kubectl", &["create", "--filename=-"], &hooks)
+        .expect("valid");
     assert_eq!(kept_by_operator(&api).await.len(), 9);
 
     let job = api.kubernetes.get(JOB).await.expect("the last hook");
