@@ -17,6 +17,7 @@ kind: ResourceQuota
 metadata:
   name: berth-critical-pods
   namespace: berth
+  labels: {berth.io/owned: "true"}
 spec:
   hard: {pods: 1M}
   scopeSelector:
@@ -28,6 +29,7 @@ kind: PodDisruptionBudget
 metadata:
   name: berth
   namespace: berth
+  labels: {berth.io/owned: "true"}
 spec:
   maxUnavailable: 1
   selector:
@@ -44,6 +46,7 @@ kind: PodDisruptionBudget
 metadata:
   name: berth-voter
   namespace: berth
+  labels: {berth.io/owned: "true"}
 spec:
   maxUnavailable: 0
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -59,6 +62,7 @@ kind: ServiceAccount
 metadata:
   name: berth-agent
   namespace: berth
+  labels: {berth.io/owned: "true"}
 ---
 # It tells Berth about nodes, pods and workloads, is the certificate authority, applies the configuration objects, and makes the servers' volumes.
 apiVersion: v1
@@ -66,6 +70,7 @@ kind: ServiceAccount
 metadata:
   name: berth-operator
   namespace: berth
+  labels: {berth.io/owned: "true"}
 ---
 # The servers, which store who has which address.
 apiVersion: v1
@@ -73,6 +78,7 @@ kind: ServiceAccount
 metadata:
   name: berth
   namespace: berth
+  labels: {berth.io/owned: "true"}
 automountServiceAccountToken: false
 ---
 # What the values say about the network. The operator makes a VSwitch object of each subnet, and of network.json the nodes'
@@ -82,6 +88,7 @@ kind: ConfigMap
 metadata:
   name: berth-network
   namespace: berth
+  labels: {berth.io/owned: "true"}
   annotations:
     berth.io/max-cluster-version: "13"
 data:
@@ -119,6 +126,7 @@ kind: ConfigMap
 metadata:
   name: berth-server
   namespace: berth
+  labels: {berth.io/owned: "true"}
   annotations:
     berth.io/max-cluster-version: "13"
 data:
@@ -132,6 +140,7 @@ apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
   name: berth
+  labels: {berth.io/owned: "true"}
 provisioner: berth.io/host-path
 volumeBindingMode: WaitForFirstConsumer
 reclaimPolicy: Retain
@@ -140,6 +149,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: bgppeers.berth.io
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     berth.io/max-cluster-version: "13"
@@ -407,6 +417,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: ipclaims.berth.io
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     berth.io/max-cluster-version: "13"
@@ -657,6 +668,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: ipclaimtemplates.berth.io
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     berth.io/max-cluster-version: "13"
@@ -842,6 +854,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: ipquotas.berth.io
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     berth.io/max-cluster-version: "13"
@@ -923,6 +936,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: nodepools.berth.io
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     berth.io/max-cluster-version: "13"
@@ -1084,6 +1098,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: podnetworkings.berth.io
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     berth.io/max-cluster-version: "13"
@@ -1336,6 +1351,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: vswitches.berth.io
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     berth.io/max-cluster-version: "13"
@@ -1551,6 +1567,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-agent
+  labels: {berth.io/owned: "true"}
   annotations:
     berth.io/max-cluster-version: "13"
 rules:
@@ -1572,6 +1589,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-operator
+  labels: {berth.io/owned: "true"}
   annotations:
     berth.io/max-cluster-version: "13"
 rules:
@@ -1702,6 +1720,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-removal
+  labels: {berth.io/owned: "true"}
 rules:
   - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles, clusterrolebindings], resourceNames: [berth-finalizers], verbs: [create, patch, delete]}
   - {apiGroups: [""], resources: [services], resourceNames: [berth-0, berth-1, berth-2], verbs: [create, patch]}
@@ -1714,6 +1733,7 @@ kind: ClusterRole
 metadata:
   name: berth-view
   labels:
+    berth.io/owned: "true"
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: teams
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -1726,6 +1746,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: berth-agent
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-agent}
 subjects:
   - {kind: ServiceAccount, name: berth-agent, namespace: berth}
@@ -1734,6 +1755,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: berth-operator
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-operator}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: berth}
@@ -1742,6 +1764,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: berth-removal
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-removal}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: berth}
@@ -1752,6 +1775,7 @@ kind: Role
 metadata:
   name: berth-agent
   namespace: berth
+  labels: {berth.io/owned: "true"}
   annotations:
     berth.io/max-cluster-version: "13"
 rules:
@@ -1767,6 +1791,7 @@ kind: Role
 metadata:
   name: berth-operator
   namespace: berth
+  labels: {berth.io/owned: "true"}
   annotations:
     berth.io/max-cluster-version: "13"
 rules:
@@ -1884,6 +1909,7 @@ kind: Role
 metadata:
   name: berth-removal
   namespace: berth
+  labels: {berth.io/owned: "true"}
 rules:
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [berth-finalizers], verbs: [create, patch, delete]}
   - {apiGroups: [""], resources: [serviceaccounts/token], resourceNames: [berth-finalizers], verbs: [create]}
@@ -1893,6 +1919,7 @@ kind: RoleBinding
 metadata:
   name: berth-agent
   namespace: berth
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-agent}
 subjects:
   - {kind: ServiceAccount, name: berth-agent, namespace: berth}
@@ -1902,6 +1929,7 @@ kind: RoleBinding
 metadata:
   name: berth-operator
   namespace: berth
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-operator}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: berth}
@@ -1911,6 +1939,7 @@ kind: RoleBinding
 metadata:
   name: berth-removal
   namespace: berth
+  labels: {berth.io/owned: "true"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-removal}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: berth}
@@ -1922,6 +1951,7 @@ metadata:
   name: berth
   namespace: berth
   labels:
+    berth.io/owned: "true"
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: server
 spec:
@@ -1937,6 +1967,7 @@ kind: Service
 metadata:
   name: berth-0
   namespace: berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     # Argo CD must not delete it in a sync that is refused.
@@ -1955,6 +1986,7 @@ kind: Service
 metadata:
   name: berth-1
   namespace: berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     # Argo CD must not delete it in a sync that is refused.
@@ -1973,6 +2005,7 @@ kind: Service
 metadata:
   name: berth-2
   namespace: berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     # Argo CD must not delete it in a sync that is refused.
@@ -1993,6 +2026,7 @@ metadata:
   labels:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: agent
+    "berth.io/owned": "true"
   annotations:
     berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
@@ -2222,6 +2256,7 @@ metadata:
   labels:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: operator
+    "berth.io/owned": "true"
   annotations:
     berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
@@ -2352,6 +2387,7 @@ metadata:
   labels:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: server
+    "berth.io/owned": "true"
   annotations:
     berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
@@ -2614,6 +2650,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: berth-members.berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -2650,6 +2687,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: berth-pod-status.berth
+  labels: {berth.io/owned: "true"}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -2671,6 +2709,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: berth-reports.berth
+  labels: {berth.io/owned: "true"}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -2697,6 +2736,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: berth-rollout.berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -2744,6 +2784,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: berth-version.berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false
@@ -2846,6 +2887,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: berth-volumes.berth
+  labels: {berth.io/owned: "true"}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -2862,6 +2904,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: berth-members.berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -2873,6 +2916,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: berth-pod-status.berth
+  labels: {berth.io/owned: "true"}
 spec:
   policyName: berth-pod-status.berth
   validationActions: [Deny]
@@ -2881,6 +2925,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: berth-reports.berth
+  labels: {berth.io/owned: "true"}
 spec:
   policyName: berth-reports.berth
   validationActions: [Deny]
@@ -2889,6 +2934,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: berth-rollout.berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -2900,6 +2946,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: berth-version.berth
+  labels: {berth.io/owned: "true"}
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false
@@ -2914,6 +2961,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: berth-volumes.berth
+  labels: {berth.io/owned: "true"}
 spec:
   policyName: berth-volumes.berth
   validationActions: [Deny]
