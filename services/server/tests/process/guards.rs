@@ -44,7 +44,7 @@ async fn only_the_servers_group_makes_changes() {
 
     for (server_gid, is_member) in [(0, false), (NOBODY, true)] {
         let data = directory();
-        let listeners = berth_testkit::berthd::Listeners::at([127, 0, 0, 1].into(), [0; 3]);
+        let listeners = berth_testkit::berthd::Listeners::at([127, 0, 0, 1], [0; 3]);
         let mut command = command(1);
         command.args(["--dev", "--data-dir"]).arg(data.path());
         let mut berthd = Berthd::start(command.args(listeners.flags()).gid(server_gid));
