@@ -12,9 +12,12 @@ mod infoblox;
 mod mentions;
 mod prefixes;
 mod sheet;
+mod suggestion;
 mod text;
 mod titles;
+mod unread;
 mod users;
+mod values;
 mod within;
 mod workbook;
 
@@ -166,8 +169,7 @@ impl Csv {
                 all.notes.extend(all.notes_if_new.remove(&result.row));
             }
             if let Some(row) = all.rows.get_mut(result.row as usize) {
-                row.action = result.action;
-                row.cause = result.cause;
+                row.decide(&result.action, result.cause);
             }
         }
         Ok(Box::new(Report {

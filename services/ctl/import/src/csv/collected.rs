@@ -1,30 +1,32 @@
 //! Collects the rows of all imported files, and merges rows that describe the same object. Stops
 //! with an error if the import exceeds the size limit.
 
+mod merge;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Read;
 use std::rc::Rc;
 
 use berth_proto::v1;
 
-use super::columns::{self, Mapping};
+use super::columns::{self, Column, Mapping};
 use super::differences::{self, ImpliedValues};
 use super::entry::{Entry, Reader, implied, skipped};
 use super::infoblox::{self, Object};
-use super::mentions::Mentions;
+use super::mentions::{Available, Mentions, has_refusal};
 use super::sheet::{COUNTED_MAX, Sheet};
 use super::text::Unreadable;
+use super::unread::UnreadColumn;
 use super::within::Within;
 use super::{free, prefixes};
 use crate::report::csv::Row;
+use merge::merge;
 
 /// The maximum size of an import request that the servers accept.
 pub(super) const REQUEST_BYTES_MAX: usize = 896 * 1024;
 /// The maximum size of the import report in memory. The report needs its own limit, because it also
 /// contains the skipped and refused rows, which are not in the request.
 const REPORT_BYTES_MAX: usize = 32 << 20;
-/// The maximum length of a reservation's owner, and of its comment.
-const TEXT_BYTES_MAX: usize = 256;
 pub(super) const SPLIT: &str = "nothing was imported; filter the rows with --within CIDR to the subnets that pods use, or import them in several parts that way";
 
 /// The rows that have been read from all files so far.
@@ -44,6 +46,8 @@ pub(super) struct Collected {
     pub headers: HashSet<String>,
     implied: ImpliedValues,
     mentions: Mentions,
+    /// The columns that have addresses but are not imported, each with the name of its file.
+    unread: Vec<(String, UnreadColumn)>,
     request_bytes: usize,
     report_bytes: usize,
 }
@@ -100,25 +104,32 @@ impl Collected {
                     .sum::<usize>();
                 self.headers
                     .extend(cells.iter().map(|cell| columns::comparable(cell)));
-                let mut reader =
-                    Reader::new(columns::header(&cells, object, mappings), object, cluster);
-                reader.detect_subnets(&std::mem::take(&mut sheet.sample), &sheet.titles);
-                unused.extend(
-                    readers
-                        .insert(kind, reader)
-                        .iter()
-                        .flat_map(Reader::unused_columns),
-                );
+                let header = if sheet.is_infoblox && object.is_none() {
+                    let unread = |text: &String| infoblox::heading(Column::Unknown, text);
+                    cells.iter().map(unread).collect()
+                } else {
+                    columns::header(&cells, object, mappings)
+                };
+                let mut reader = Reader::new(header, object, cluster);
+                reader.inspect(&std::mem::take(&mut sheet.sample), &sheet.titles);
+                if let Some(replaced) = readers.insert(kind, reader) {
+                    unused.extend(self.close(file, replaced));
+                }
             } else if let Some(reader) = readers.get_mut(&kind) {
                 if sheet.is_infoblox && object.is_none() {
-                    *other_types.entry(kind).or_default() += 1;
+                    reader.note_unread(number, &cells, &[]);
+                    *other_types.entry(format!("{kind:.64}")).or_default() += 1;
                 } else {
                     let entries = read_row(&mut sheet, reader, &cells)?;
-                    self.add_row(file, number, self.within.select(entries, &cells));
+                    let entries = self.within.select(entries, &cells);
+                    if let Ok(entries @ [_, ..]) = entries.as_deref() {
+                        reader.note_unread(number, &cells, entries);
+                    }
+                    self.add_row(file, number, entries);
                 }
             } else {
                 let cause = format!(
-                    "no row above it begins with header-{kind}; correct its first cell, or add that header"
+                    "no row above it begins with header-{kind:.64}; correct its first cell, or add that header"
                 );
                 self.add_row(file, number, Err(cause));
             }
@@ -131,11 +142,23 @@ impl Collected {
         {
             self.add_row(file, 1, self.within.select(Ok(vec![subnet]), &[]));
         }
-        unused.extend(readers.values().flat_map(Reader::unused_columns));
+        for reader in readers.into_values() {
+            unused.extend(self.close(file, reader));
+        }
         self.notes
             .extend(sheet.note().map(|note| format!("{file} {note}")));
         self.note_left_out(file, unused, &other_types);
         Ok(())
+    }
+
+    /// Keeps what `reader` has found in the columns that are not imported. Returns the names of
+    /// those columns.
+    fn close(&mut self, file: &str, reader: Reader) -> Vec<String> {
+        let names = reader.unused_columns();
+        let columns = reader.into_unread_columns().into_iter();
+        self.unread
+            .extend(columns.map(|column| (file.to_owned(), column)));
+        names
     }
 
     /// Records every address that has appeared in a cell of `sheet` so far. We later warn about
@@ -150,7 +173,7 @@ impl Collected {
         for mention in std::mem::take(&mut sheet.mentions) {
             let describe = || match mention.column.map(|column| sheet.heading(column)) {
                 None | Some("") => file.into(),
-                Some(heading) => format!("{file}, column {heading:?},").into(),
+                Some(heading) => format!("{file}, column \"{heading:.64}\",").into(),
             };
             if self.within.admits(mention.range) {
                 let place = || Rc::clone(places.entry(mention.column).or_insert_with(describe));
@@ -202,7 +225,10 @@ impl Collected {
             .map(|(kind, count)| format!("{kind} ({count})"))
             .collect();
         if !types.is_empty() {
-            self.notes.push(format!("{file}: rows of these types are not imported: {}; if pods must avoid addresses in them, reserve those yourself", types.join(", ")));
+            self.notes.push(format!(
+                "{file}: rows of these types are not imported: {}",
+                types.join(", ")
+            ));
         }
     }
 
@@ -297,8 +323,15 @@ impl Collected {
             .extend(self.implied.warnings(&self.rows, existing));
         self.notes
             .extend(free::skip(&mut self.rows, existing, are_bare_rows_free));
+        let available = Available::new(&self.rows, existing);
+        // A refused row's addresses would wrongly appear to be unreserved.
+        if !has_refusal(&self.rows) {
+            for (file, column) in &self.unread {
+                column.refuse_if_available(file, &available, &mut self.rows);
+            }
+        }
         self.notes
-            .extend(self.mentions.warnings(&self.rows, existing));
+            .extend(self.mentions.warnings(&self.rows, &available));
         let mut prepared = Prepared {
             notes: self.notes,
             ..Prepared::default()
@@ -336,54 +369,4 @@ fn read_row(
         return Ok(Ok(vec![skipped("", String::new(), cause.into())]));
     }
     Ok(entries)
-}
-
-/// Merges `second` into `first`, which describes the same subnet or address range. Returns false if
-/// they conflict.
-fn merge(first: &mut Entry, second: Entry) -> bool {
-    match (first, second) {
-        (Entry::Implied(first, origin), Entry::Implied(second, other)) => {
-            *origin = other.min(*origin);
-            prefixes::fill_gateways(first, &second);
-            if first.zone.is_empty() {
-                first.zone = second.zone;
-            }
-            true
-        }
-        (Entry::Reservation(first), Entry::Reservation(second)) => {
-            let merged = &mut first.request;
-            let other = second.request;
-            let is_disputed =
-                first.is_exclusive && second.is_exclusive && merged.owner != other.owner;
-            if is_disputed
-                || merged.until_wall_ms != other.until_wall_ms
-                || merged.vswitch != other.vswitch
-            {
-                return false;
-            }
-            append(&mut merged.owner, ", ", &other.owner);
-            append(&mut merged.comment, "; ", &other.comment);
-            first.is_dns_record &= second.is_dns_record;
-            first.is_bare &= second.is_bare;
-            true
-        }
-        _ => false,
-    }
-}
-
-/// Appends each part of `more` that `text` does not contain yet. If a part would exceed the length
-/// limit, appends an ellipsis instead.
-fn append(text: &mut String, separator: &str, more: &str) {
-    for part in more.split(separator).filter(|part| !part.is_empty()) {
-        let room = TEXT_BYTES_MAX.saturating_sub(text.len());
-        if text.is_empty() {
-            text.push_str(part);
-        } else if text.ends_with('…') || text.split(separator).any(|old| old == part) {
-            continue;
-        } else if separator.len() + part.len() + "…".len() <= room {
-            text.extend([separator, part]);
-        } else if "…".len() <= room {
-            text.push('…');
-        }
-    }
 }

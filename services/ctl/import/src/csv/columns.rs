@@ -1,9 +1,13 @@
 //! Maps column headers to fields. It recognizes the headers of Berth, NetBox, phpIPAM and AWS
 //! exports, common hand-written names, and mappings given with `--column`.
 
+mod names;
+mod words;
+
 use std::collections::HashSet;
 
 use super::infoblox::Object;
+use names::{NAMES, OTHER_NAMES, RANGE_NAMES};
 
 /// The field that a column of an imported file contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,7 +44,10 @@ pub(super) enum Column {
     /// A single tag, whose key is the column's header.
     Tag,
     Address,
+    /// The last address of a range.
     Last,
+    /// The number of addresses in a range.
+    Size,
     VSwitch,
     Owner,
     Tenant,
@@ -63,85 +70,6 @@ pub(super) enum Column {
     Unknown,
 }
 
-/// The recognized headers for each field, separated by spaces. They are written in lowercase,
-/// without spaces or punctuation.
-const NAMES: &[(Column, &str)] = &[
-    (Column::Name, "name subnetname"),
-    (Column::Cidr, "cidr prefix subnet subnetcidr networkaddress"),
-    (Column::Ipv4Cidr, "ipv4cidr ipv4prefix ipv4subnet"),
-    (Column::Ipv6Cidr, "ipv6cidr ipv6prefix ipv6subnet"),
-    (Column::Mask, "mask netmask subnetmask prefixlength"),
-    (Column::Gateway, "gateway defaultgateway"),
-    (Column::Ipv4Gateway, "ipv4gateway"),
-    (Column::Ipv6Gateway, "ipv6gateway"),
-    (Column::Zone, "zone"),
-    (Column::Exclusions, "exclusions exclude"),
-    (Column::Cooling, "cooling"),
-    (Column::CoolingMs, "coolingms"),
-    (Column::Network, "network"),
-    (Column::CloudId, "cloudid"),
-    (Column::Fencing, "fencing"),
-    (Column::AutoAssign, "autoassign"),
-    // Recognize these columns only if their header starts with `outside`, as in Berth's own export.
-    // In other tools' exports, a plain "Interface" or "Announce" means something else.
-    (Column::Masquerade, "outsidemasquerade"),
-    (Column::MasqueradeExempt, "outsidemasqueradeexempt"),
-    (Column::Announce, "outsideannounce"),
-    (Column::Interface, "outsideinterface"),
-    (Column::OutsideRouters, "outsiderouters"),
-    (Column::Namespaces, "namespaces"),
-    (Column::Tags, "tags"),
-    (
-        Column::Tag,
-        "site scope region location role vlan vrf section subnetid vpc vpcid",
-    ),
-    (
-        Column::Address,
-        "address addresses ip ips ipaddress ipaddresses ipaddr ipv4 ipv6 ipv4address ipv6address range iprange startaddress start startip firstaddress",
-    ),
-    (Column::Last, "endaddress endip lastaddress end"),
-    (Column::VSwitch, "vswitch"),
-    (Column::Owner, "owner team contact"),
-    (Column::Tenant, "tenant"),
-    (Column::Host, "hostname host dnsname device"),
-    (
-        Column::Description,
-        "description comment comments note notes",
-    ),
-    (Column::Until, "until expires expiry enddate validuntil"),
-    (Column::Status, "status"),
-    (Column::Pod, "pod podname claim"),
-    (Column::Namespace, "namespace"),
-    (Column::Cluster, "cluster"),
-    (Column::Policy, "policy"),
-    (Column::SecurityGroups, "securitygroups"),
-    (Column::EgressSelector, "egressspecpodselector"),
-    (Column::EgressDestinations, "egressspecdestinations"),
-    (Column::EgressExcept, "egressspecexcept"),
-    (Column::EgressPortsPerNode, "egressspecportspernode"),
-    (
-        Column::Derived,
-        "id revision size free idle bound held excluded other state node endsin endsinms awaits awaitsms generation holder holderpod \
-         lostto lostsincems releaseatms children utilization depth created lastupdated assigned \
-         available availableipaddresscount availableipv4addresses mastersubnet warnings \
-         egressannouncers egressannouncing egressisending egressissuspended egressunready isending nextvswitch nextaddresses",
-    ),
-];
-
-/// Fallback headers for some fields. A fallback header counts only if the file has no column with
-/// the field's usual header from `NAMES`.
-const OTHER_NAMES: &[(Column, &str)] = &[
-    (Column::Cidr, "cidrblock"),
-    (Column::Ipv6Cidr, "ipv6cidrblock"),
-    (Column::Ipv6Associations, "ipv6cidrblockassociationset"),
-    (Column::Zone, "availabilityzone"),
-    (Column::Host, "fqdn"),
-    (
-        Column::Mask,
-        "length prefixlen masklength maskbits networkmask",
-    ),
-];
-
 /// A column's header in an imported file, with the field that it was mapped to.
 #[derive(Clone, Debug)]
 pub(super) struct Heading {
@@ -150,6 +78,19 @@ pub(super) struct Heading {
     pub text: String,
     /// The field name that a `--column` option assigned to this column, if any.
     mapped_to: Option<String>,
+    /// Set if the column holds the starts of ranges, but no column holds their ends.
+    pub open_start: Option<OpenStart>,
+    /// True if the column is in an Infoblox export. Many object types share a header there, so a
+    /// `--column` option for one type would also change the others.
+    pub is_infoblox: bool,
+}
+
+/// Says where the sizes of ranges are, in a table that has their starts but not their ends.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OpenStart {
+    InSizeColumn,
+    /// The sizes may be in a column that is not recognized.
+    Unknown,
 }
 
 /// A parsed `--column HEADER=FIELD` option.
@@ -180,7 +121,7 @@ impl Mapping {
         let found = text
             .rsplit_once('=')
             .and_then(|(left, right)| mapping(left, right).or_else(|| mapping(right, left)));
-        found.ok_or_else(|| "expected HEADER=FIELD, with a field such as cidr, mask, gateway, name, zone, address, end, owner, host, until, pod, description, status, tags.KEY or ignore".into())
+        found.ok_or_else(|| "expected HEADER=FIELD, with a field such as cidr, mask, gateway, name, zone, address, end, size, exclude, owner, host, until, pod, description, status, tags.KEY or ignore".into())
     }
 }
 
@@ -196,7 +137,7 @@ pub(super) fn comparable(text: &str) -> String {
 /// Normalizes a header for comparison, and drops anything from an opening parenthesis on. For
 /// example, "IP address (v4)" becomes "ipaddress" and "Owner *" becomes "owner".
 pub(super) fn normalized_header(text: &str) -> String {
-    comparable(text.split('(').next().unwrap_or_default())
+    comparable(text.split(['(', '（']).next().unwrap_or_default())
 }
 
 fn named(table: &[(Column, &str)], text: &str) -> Option<Column> {
@@ -234,18 +175,30 @@ pub(super) fn header(
         .filter(|heading| heading.mapped_to.is_some())
         .map(|heading| heading.column)
         .collect();
-    for heading in header
-        .iter_mut()
-        .filter(|heading| heading.mapped_to.is_none())
-    {
+    let has_key = header.iter().any(Heading::is_key);
+    let has_start = header.iter().any(Heading::is_range_start);
+    let is_berth_export = cells
+        .iter()
+        .any(|cell| cell.eq_ignore_ascii_case("revision"));
+    for heading in header.iter_mut().filter(|heading| !heading.is_mapped()) {
         heading.column = match heading.column {
+            // Beside the start of a range, "Length" may be a size or a prefix length.
+            Column::Unknown if has_start && normalized_header(&heading.text) == "length" => {
+                Column::Unknown
+            }
             Column::Unknown => named(OTHER_NAMES, &heading.text)
                 .filter(|column| !present.contains(column))
+                .or_else(|| named(RANGE_NAMES, &heading.text).filter(|_| !has_key))
                 .unwrap_or(Column::Unknown),
+            // In Berth's own export, the state is computed.
+            Column::Status if is_berth_export && heading.text == "STATE" => Column::Derived,
             // The fields listed here can come from several columns at once. Any other field comes
             // from only one column. If the user mapped a column to such a field with `--column`,
             // ignore the column with the field's usual header.
             Column::Description
+            | Column::Address
+            | Column::Last
+            | Column::Status
             | Column::Host
             | Column::Tag
             | Column::Tags
@@ -254,6 +207,15 @@ pub(super) fn header(
             column if mapped.contains(&column) => Column::Unknown,
             column => column,
         };
+    }
+    let has = |column| header.iter().any(|heading| heading.column == column);
+    let open_start = match (has(Column::Last), has(Column::Size)) {
+        (true, _) => None,
+        (false, true) => Some(OpenStart::InSizeColumn),
+        (false, false) => Some(OpenStart::Unknown),
+    };
+    for heading in &mut header {
+        heading.open_start = open_start.filter(|_| heading.is_range_start());
     }
     header
 }
@@ -273,7 +235,33 @@ impl Heading {
             column,
             text: text.to_owned(),
             mapped_to: None,
+            open_start: None,
+            is_infoblox: false,
         }
+    }
+
+    /// Returns true if the user chose this column's field with `--column`.
+    pub fn is_mapped(&self) -> bool {
+        self.mapped_to.is_some()
+    }
+
+    /// Returns true if the import does not read this column, and the user has not asked for that.
+    pub fn is_unread(&self) -> bool {
+        matches!(self.column, Column::Unknown | Column::Derived) && !self.is_mapped()
+    }
+
+    pub fn is_range_start(&self) -> bool {
+        self.column == Column::Address && self.names_a_start()
+    }
+
+    /// Tells the user how to map this column to `field`, such as `add --column 'Last IP=end'`.
+    pub fn mapping_advice(&self, field: &str) -> String {
+        if self.text.len() > 100 || comparable(&self.text).is_empty() {
+            return format!("give the column a short header, and add --column 'HEADER={field}'");
+        }
+        // A leading hyphen would start another option. Headers match without their punctuation.
+        let header = self.text.trim_start_matches('-').replace('\'', r"'\''");
+        format!("add --column '{header}={field}'")
     }
 
     /// Returns true if this column identifies what a row describes: an address, a subnet or a pod.

@@ -1,24 +1,31 @@
 //! Converts one row of an imported file to a subnet, a reservation or a claim.
 
 mod cells;
+mod claim;
 mod date;
 mod egress;
 pub(super) mod implied;
+mod ranges;
 mod reservation;
+mod status;
 mod subnet;
 
 use std::collections::BTreeSet;
 
-use berth_address::{AddressRange, parse};
+use berth_address::AddressRange;
 use berth_proto::v1;
 use prost::Message;
 
 use super::columns::{Column, Heading, normalized_header};
 use super::infoblox::Object;
 use super::prefixes::spans;
+use super::sheet::is_address;
 use super::titles::Titles;
+use super::unread::{Sightings, UnreadColumn};
+use super::values::is_blank;
 use cells::Cells;
-use implied::{InferredSubnet, Origin};
+use claim::claim;
+use implied::Origin;
 use reservation::reservations;
 use subnet::{label, subnet};
 
@@ -46,6 +53,8 @@ pub(super) enum Entry {
         cause: String,
         /// The subnet's CIDRs if the skipped row describes a subnet, and otherwise empty.
         prefixes: Vec<AddressRange>,
+        /// True if the row says that pods must not get any address of these prefixes.
+        is_withheld: bool,
     },
 }
 
@@ -87,6 +96,7 @@ pub(super) struct Reader {
     is_claim_export: bool,
     /// The indexes of the columns that contained a value which was not imported.
     unused: BTreeSet<usize>,
+    unread: Sightings,
 }
 
 impl Reader {
@@ -114,13 +124,43 @@ impl Reader {
             cluster: cluster.to_owned(),
             source,
             unused: BTreeSet::new(),
+            unread: Sightings::default(),
         }
+    }
+
+    /// Corrects the fields of the columns by the values in the `sample` rows.
+    pub fn inspect(&mut self, sample: &[Vec<String>], titles: &Titles) {
+        let has_mapped_address = self
+            .header
+            .iter()
+            .any(|heading| heading.column == Column::Address && heading.is_mapped());
+        let has_mask = self
+            .header
+            .iter()
+            .any(|heading| heading.column == Column::Mask);
+        for (index, heading) in self.header.iter_mut().enumerate() {
+            let values = sample.iter().filter_map(|row| row.get(index));
+            let mut values = values.filter(|cell| !is_blank(cell)).peekable();
+            if heading.is_mapped() || heading.is_infoblox || values.peek().is_none() {
+                continue;
+            }
+            let is_netmask = |cell: &String| cell.starts_with("255.") && is_address(cell);
+            heading.column = match heading.column {
+                // The user has mapped the real addresses, and this column has street addresses.
+                Column::Address if has_mapped_address && !values.any(|cell| is_address(cell)) => {
+                    Column::Unknown
+                }
+                Column::Unknown if !has_mask && values.all(is_netmask) => Column::Mask,
+                column => column,
+            };
+        }
+        self.detect_subnets(sample, titles);
     }
 
     /// Detects a table that lists subnets under a header such as "Address". If every address in the
     /// `sample` rows is the network address for its row's mask, the address column is treated as a
     /// column of CIDRs.
-    pub fn detect_subnets(&mut self, sample: &[Vec<String>], titles: &Titles) {
+    fn detect_subnets(&mut self, sample: &[Vec<String>], titles: &Titles) {
         let rows = sample
             .iter()
             .filter_map(|row| Cells::new(&self.header, row, self.source, titles).ok());
@@ -153,7 +193,13 @@ impl Reader {
             return Err("the row has more cells than the header; put quotes around any text that contains the separator".into());
         }
         let mut cells = Cells::new(&self.header, cells, self.source, titles)?;
-        let entries = if cells.one(Column::ImportAction)?.eq_ignore_ascii_case("d") {
+        let action = cells.one(Column::ImportAction)?.to_uppercase();
+        if !["", "I", "M", "O", "IM", "IO", "D"].contains(&action.as_str()) {
+            return Err(format!(
+                "the import action {action:.64} is unknown; write I to import the row, or D to skip it"
+            ));
+        }
+        let entries = if action == "D" {
             vec![skipped(
                 "",
                 String::new(),
@@ -193,11 +239,23 @@ impl Reader {
         Ok(entries)
     }
 
+    /// Records the addresses in those `cells` of row `number` that the import does not read.
+    /// `entries` is what the row describes.
+    pub fn note_unread(&mut self, number: usize, cells: &[String], entries: &[Entry]) {
+        if self.source != Source::Berth {
+            self.unread.add(number, &self.header, cells, entries);
+        }
+    }
+
+    pub fn into_unread_columns(self) -> Vec<UnreadColumn> {
+        self.unread.into_columns(&self.header)
+    }
+
     pub fn unused_columns(&self) -> Vec<String> {
         let unused = self.unused.iter().map(|place| &self.header[*place]);
         let name = |heading: &Heading| match heading.text.as_str() {
             "" => "(unnamed column)".to_owned(),
-            name => name.to_owned(),
+            name => format!("{name:.64}"),
         };
         unused
             .filter(|heading| heading.column != Column::Derived)
@@ -211,77 +269,13 @@ fn split_list(text: &str) -> Vec<String> {
     items.map(str::to_owned).collect()
 }
 
-/// Parses a row that names a pod, and returns a claim for that pod. If the row also gives the
-/// subnet of the address, that subnet is returned first.
-fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>, String> {
-    let pod = cells.one(Column::Pod)?;
-    let namespace = cells.one(Column::Namespace)?;
-    // In Berth's own export, read the name column instead of the pod column. Only the claim's name
-    // shows whether it is for a shared key or for a pod's secondary interface.
-    let pod = if is_export {
-        cells.one(Column::Name)?
-    } else {
-        pod
-    };
-    let cluster = Some(cells.one(Column::Cluster)?)
-        .filter(|name| !name.is_empty())
-        .unwrap_or(cluster);
-    let name = match (pod.matches('/').count(), namespace) {
-        (0, "") => {
-            return Err(format!(
-                "pod {pod} has no namespace; write NAMESPACE/{pod}, or add the column namespace"
-            ));
-        }
-        (0, _) => format!("{cluster}/{namespace}/{pod}"),
-        (1, _) => format!("{cluster}/{pod}"),
-        _ => pod.to_owned(),
-    };
-    if !namespace.is_empty() && name.split('/').nth(1) != Some(namespace) {
-        return Err(format!(
-            "pod {pod} is not in namespace {namespace}; correct the row's pod or its namespace"
-        ));
-    }
-    let written = split_list(&cells.all(Column::Address).join(","));
-    let addresses =
-        parse::addresses(written.iter().map(String::as_str)).map_err(|why| why.to_string())?;
-    let mut entries = Vec::new();
-    // Infer a subnet only for a single address. Two addresses need a dual-stack subnet, which only
-    // a subnet row can describe.
-    if let [first] = addresses[..]
-        && let InferredSubnet::Subnet(subnet) = implied::infer_subnet(
-            cells,
-            AddressRange { first, last: first },
-            &written[0],
-            Origin::Context,
-        )
-    {
-        entries.push(subnet);
-    }
-    let note_if_new = v1::is_egress_claim(&name)
-        .then(|| egress::completion_note(cells, &name))
-        .transpose()?;
-    let request = v1::ImportClaimRequest {
-        row: 0,
-        name,
-        vswitch: cells.vswitch()?,
-        addresses: addresses.iter().map(ToString::to_string).collect(),
-        policy: cells.one(Column::Policy)?.to_lowercase(),
-        security_groups: split_list(cells.one(Column::SecurityGroups)?),
-        description: cells.all(Column::Description).join("; "),
-    };
-    entries.push(Entry::Claim {
-        request,
-        note_if_new,
-    });
-    Ok(entries)
-}
-
 pub(super) fn skipped(kind: &'static str, name: String, cause: String) -> Entry {
     Entry::Skipped {
         kind,
         name,
         cause,
         prefixes: Vec::new(),
+        is_withheld: false,
     }
 }
 

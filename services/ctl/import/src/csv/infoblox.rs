@@ -25,7 +25,9 @@ impl Object {
         Some(match name.trim_start_matches("ipv6") {
             "network" => Self::Network,
             "networkcontainer" => Self::Container,
-            "fixedaddress" | "hostaddress" | "dhcprange" | "bulkhost" => Self::Addresses,
+            "fixedaddress" | "hostaddress" | "dhcprange" | "reservedrange" | "bulkhost" => {
+                Self::Addresses
+            }
             "hostrecord" | "arecord" | "aaaarecord" => Self::DnsRecord,
             _ => return None,
         })
@@ -56,6 +58,13 @@ impl Object {
             }
             _ => Column::Unknown,
         };
-        Heading::of(column, text)
+        heading(column, text)
     }
+}
+
+/// Returns the heading of a column in an Infoblox export.
+pub(super) fn heading(column: Column, text: &str) -> Heading {
+    let mut heading = Heading::of(column, text);
+    heading.is_infoblox = true;
+    heading
 }

@@ -73,34 +73,17 @@ impl Mentions {
     /// Returns two kinds of warnings:
     /// - one for each column or file that contains addresses which the import does not reserve
     /// - one for each new subnet that has no address left for pods
-    pub fn warnings(&self, rows: &Rows, existing: &[v1::VSwitch]) -> Vec<String> {
+    pub fn warnings(&self, rows: &Rows, available: &Available) -> Vec<String> {
         // Give no warnings if any row was refused. Nothing is imported in that case, and the
         // refused rows' addresses would wrongly appear to be unreserved.
-        if rows.iter().any(|(row, _)| row.action == "refuse") {
+        if has_refusal(rows) {
             return Vec::new();
         }
-        let new = Vec::from_iter(entries(rows).filter_map(Entry::settings).flat_map(spans));
-        let subnets = sorted(
-            existing
-                .iter()
-                .flat_map(existing_spans)
-                .chain(new.iter().copied()),
-        );
-        let kept = unavailable_to_pods(rows, existing, &subnets);
-        let listed = merge(kept.iter().copied().chain(skipped(rows)).collect());
         let mut by_place: BTreeMap<&str, (usize, Vec<AddressRange>)> = BTreeMap::new();
         for (range, (place, row)) in &self.all {
-            let subnet = subnets.get(subnets.partition_point(|subnet| subnet.last < range.first));
-            let is_inside = |subnet: &&AddressRange| {
-                subnet.contains(range.first) && subnet.contains(range.last)
-            };
-            if subnet.filter(is_inside).is_some_and(|subnet| {
-                range.size() == 1 || range.size().saturating_add(SUBNET_SLACK) < subnet.size()
-            }) {
-                let left = without(
-                    vec![*range],
-                    &listed[listed.partition_point(|known| known.last < range.first)..],
-                );
+            let subnet = available.subnet_around(*range);
+            if subnet.is_some_and(|subnet| !is_whole_subnet(*range, subnet)) {
+                let left = available.parts_of(*range);
                 if !left.is_empty() {
                     let (first_row, ranges) = by_place.entry(place).or_insert((*row, Vec::new()));
                     *first_row = (*first_row).min(*row);
@@ -111,13 +94,12 @@ impl Mentions {
         let mut warnings = Vec::from_iter(by_place.into_iter().map(|(place, (row, ranges))| {
             format!(
                 "{place} has addresses that no row reserves, so pods can get them: {} (first in row {row}). If hosts have them, give each a \
-                 row, or map every column of addresses with --column 'HEADER=address'",
+                 row of its own",
                 listing(ranges)
             )
         }));
-        let full = new
-            .into_iter()
-            .filter(|subnet| without(vec![*subnet], &kept).is_empty());
+        let full =
+            new_subnets(rows).filter(|subnet| without(vec![*subnet], &available.kept).is_empty());
         warnings.extend(full.map(|subnet| {
             format!(
                 "no address of the subnet {subnet} is left for pods; give free rows the status free"
@@ -128,6 +110,70 @@ impl Mentions {
         }));
         warnings
     }
+}
+
+/// The addresses that pods can get after the import.
+pub(super) struct Available {
+    /// The existing and the new subnets, sorted.
+    subnets: Vec<AddressRange>,
+    /// The addresses in `subnets` that pods cannot get.
+    kept: Vec<AddressRange>,
+    /// The `kept` addresses, and those that a row declares as free.
+    listed: Vec<AddressRange>,
+}
+
+impl Available {
+    pub fn new(rows: &Rows, existing: &[v1::VSwitch]) -> Self {
+        let old = existing.iter().flat_map(existing_spans);
+        let subnets = sorted(old.chain(new_subnets(rows)));
+        let kept = unavailable_to_pods(rows, existing, &subnets);
+        let listed = merge(kept.iter().copied().chain(skipped(rows)).collect());
+        Self {
+            subnets,
+            kept,
+            listed,
+        }
+    }
+
+    /// Returns the subnet that contains all of `range`.
+    pub fn subnet_around(&self, range: AddressRange) -> Option<AddressRange> {
+        let subnet = self.overlapping(range).next()?;
+        (subnet.contains(range.first) && subnet.contains(range.last)).then_some(subnet)
+    }
+
+    /// Returns the parts of `range` that pods can get, although no row declares them as free.
+    pub fn parts_of(&self, range: AddressRange) -> Vec<AddressRange> {
+        let parts = self.overlapping(range).map(|subnet| AddressRange {
+            first: range.first.max(subnet.first),
+            last: range.last.min(subnet.last),
+        });
+        let from = self
+            .listed
+            .partition_point(|known| known.last < range.first);
+        let count = self.listed[from..].partition_point(|known| known.first <= range.last);
+        without(parts.collect(), &self.listed[from..from + count])
+    }
+
+    fn overlapping(&self, range: AddressRange) -> impl Iterator<Item = AddressRange> {
+        let from = self
+            .subnets
+            .partition_point(|subnet| subnet.last < range.first);
+        let later = self.subnets[from..].iter().copied();
+        later.take_while(move |subnet| subnet.overlaps(&range))
+    }
+}
+
+/// Returns true if `range` just describes the `subnet` that contains it.
+pub(super) fn is_whole_subnet(range: AddressRange, subnet: AddressRange) -> bool {
+    range.size() > 1 && range.size().saturating_add(SUBNET_SLACK) >= subnet.size()
+}
+
+pub(super) fn has_refusal(rows: &Rows) -> bool {
+    rows.iter().any(|(row, _)| row.action == "refuse")
+}
+
+fn new_subnets(rows: &Rows) -> impl Iterator<Item = AddressRange> {
+    entries(rows).filter_map(Entry::settings).flat_map(spans)
 }
 
 /// Formats `ranges` as a comma-separated list, merging adjacent ones.

@@ -1,16 +1,18 @@
 //! Decides which of the imported prefixes become subnets. Other IP address managers store a tree of
 //! nested prefixes, but Berth's subnets cannot overlap, so only the innermost prefixes are used.
 
+mod scope;
+
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use berth_address::{AddressRange, merge, parse};
 use berth_proto::v1;
 
-use super::columns::comparable;
-use super::entry::Entry;
 use super::entry::implied::Origin;
+use super::entry::{Entry, Reservation};
 use crate::report::csv::Row;
+use scope::{Scope, scopes};
 
 pub(super) type Rows = Vec<(Row, Option<Entry>)>;
 
@@ -54,6 +56,7 @@ pub(super) fn resolve(rows: &mut Rows, subnets: &[v1::VSwitch]) -> Option<String
     drop_unneeded(rows, &existing);
     drop_implied(rows, &existing);
     skip_parents(rows, &existing, subnets);
+    reserve_withheld(rows, &existing);
     skip_outside(rows, &existing);
     let count = rows
         .iter()
@@ -127,60 +130,6 @@ fn is_skipped(entry: &Entry) -> bool {
     matches!(entry, Entry::Skipped { .. })
 }
 
-/// The zone, VRF, VPC and Infoblox network view that a prefix belongs to. Each is `None` if it is
-/// not specified.
-struct Scope([Option<String>; 4]);
-
-impl Scope {
-    fn new(zone: &str, tags: &HashMap<String, String>) -> Self {
-        let tag = |keys: &[&str]| {
-            let found = tags
-                .iter()
-                .filter(|(key, _)| keys.contains(&comparable(key).as_str()));
-            found.map(|(_, value)| value.to_lowercase()).min()
-        };
-        // Treat the zone "default" as unspecified, because it spans all zones.
-        let zone = (!["", "default"].contains(&zone)).then(|| zone.to_lowercase());
-        Self([
-            zone,
-            tag(&["vrf"]),
-            tag(&["vpc", "vpcid"]),
-            tag(&["networkview"]),
-        ])
-    }
-
-    fn from_entry(entry: &Entry) -> Self {
-        let zone = entry
-            .settings()
-            .map_or("", |settings| settings.zone.as_str());
-        match entry {
-            Entry::Subnet { request, .. } => Self::new(zone, &request.tags),
-            _ => Self::new(zone, &HashMap::new()),
-        }
-    }
-
-    fn agrees(&self, other: &Self) -> bool {
-        self.0
-            .iter()
-            .zip(&other.0)
-            .all(|(own, other)| own.is_none() || other.is_none() || own == other)
-    }
-}
-
-fn scopes(rows: &Rows, subnets: &[v1::VSwitch]) -> HashMap<AddressRange, Scope> {
-    let mut scopes = HashMap::new();
-    for subnet in subnets {
-        scopes.extend(
-            existing_spans(subnet).map(|prefix| (prefix, Scope::new(&subnet.zone, &subnet.tags))),
-        );
-    }
-    for entry in rows.iter().filter_map(|(_, entry)| entry.as_ref()) {
-        let prefixes = entry.settings().into_iter().flat_map(spans);
-        scopes.extend(prefixes.map(|prefix| (prefix, Scope::from_entry(entry))));
-    }
-    scopes
-}
-
 /// Skips each imported prefix that contains another prefix, because only the innermost prefixes
 /// become subnets.
 ///
@@ -228,6 +177,7 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
                 name: row.name.clone(),
                 cause,
                 prefixes,
+                is_withheld: false,
             });
         }
     }
@@ -300,6 +250,41 @@ fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
             {
                 fill_gateways(settings, from);
             }
+        }
+    }
+}
+
+/// Reserves each prefix that pods must not use, if it is a part of a subnet that they do use.
+fn reserve_withheld(rows: &mut Rows, existing: &Prefixes) {
+    let imported = Prefixes::from_rows(rows, is_subnet);
+    let is_part = |prefix: &&AddressRange| {
+        [&imported, existing].into_iter().any(|all| {
+            all.covers(prefix) && !all.has(prefix) && all.children(**prefix).next().is_none()
+        })
+    };
+    for (row, entry) in std::mem::take(rows) {
+        let count = rows.len();
+        if let Some(Entry::Skipped {
+            prefixes,
+            cause,
+            is_withheld: true,
+            ..
+        }) = &entry
+        {
+            for prefix in prefixes.iter().filter(is_part) {
+                let reservation = Entry::Reservation(Reservation::of_withheld(*prefix, cause));
+                let (kind, name) = reservation.label();
+                let mut row = Row {
+                    kind,
+                    name,
+                    ..row.clone()
+                };
+                row.decide("unchecked", String::new());
+                rows.push((row, Some(reservation)));
+            }
+        }
+        if rows.len() == count {
+            rows.push((row, entry));
         }
     }
 }

@@ -10,8 +10,10 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 use super::columns::{self, Column, Heading, Mapping};
 use super::infoblox::{self, Object};
 use super::mentions::{self, MENTIONS_MAX, Mention};
+use super::suggestion::no_header;
 use super::text::{Text, Unreadable};
 use super::titles::Titles;
+use super::values::{is_comment, is_failed_lookup};
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// We look for the header in this many rows at the start of a file.
@@ -75,10 +77,12 @@ impl<R: Read> Sheet<R> {
         // too.
         let best = headers.min_by_key(|(known, _, place)| (usize::MAX - known, *place));
         let found = infoblox.or(best.map(|(_, separator, place)| (separator, place)));
-        let (separator, place) = found.ok_or_else(|| no_header(&heads))?;
+        let (separator, place) = found.ok_or_else(|| text.with_encoding_hint(no_header(&heads)))?;
         let head = heads
             .into_iter()
             .filter(|(candidate, _)| *candidate == separator);
+        let mut head = head.flat_map(|(_, rows)| rows).skip(place);
+        text.check_header(&head.next().unwrap_or_default())?;
         let mut sheet = Self {
             reader: reader(text, separator),
             number: 0,
@@ -87,7 +91,7 @@ impl<R: Read> Sheet<R> {
             is_infoblox: infoblox.is_some(),
             is_ragged: false,
             titles: Titles::default(),
-            sample: head.flat_map(|(_, rows)| rows).skip(place + 1).collect(),
+            sample: head.collect(),
             mentions: Vec::new(),
         };
         let mut is_in_table = false;
@@ -116,7 +120,8 @@ impl<R: Read> Sheet<R> {
     /// headers.
     pub fn next_row(&mut self) -> Result<Option<Record>, Unreadable> {
         while let Some((number, cells)) = self.record()? {
-            let is_blank = cells.iter().all(String::is_empty) || cells[0].starts_with('#');
+            let has_no_value = |cell: &String| cell.is_empty() || is_failed_lookup(cell);
+            let is_blank = cells.iter().all(has_no_value) || is_comment(&cells);
             match &self.header {
                 None => {
                     self.titles.read(&cells.join(" "));
@@ -216,7 +221,7 @@ impl<R: Read> Sheet<R> {
     }
 
     fn record_mentions(&mut self, cells: &[String]) {
-        let is_in_table = self.header.is_some() && !self.is_infoblox && !cells[0].starts_with('#');
+        let is_in_table = self.header.is_some() && !self.is_infoblox && !is_comment(cells);
         for (column, cell) in cells.iter().enumerate() {
             let room = (MENTIONS_MAX + 1).saturating_sub(self.mentions.len());
             self.mentions
@@ -257,37 +262,6 @@ fn first_rows(text: &str, separator: u8) -> Vec<Vec<String>> {
         .take(HEADER_WITHIN)
         .map(|record| record.iter().map(cell).collect())
         .collect()
-}
-
-fn no_header(heads: &[(u8, Vec<Vec<String>>)]) -> Unreadable {
-    let suggestions = heads.iter().filter_map(|(_, rows)| suggestion(rows));
-    let remedy = match suggestions.max_by_key(|(width, _)| *width) {
-        Some((_, mapping)) => format!("name that column, for example with --column '{}'", mapping.replace('\'', r"'\''")),
-        None => "give that column the header \"address\", \"range\", \"cidr\" or \"pod\", or map its header with --column 'HEADER=address'".into(),
-    };
-    Unreadable::new(
-        "has no header with a column for addresses, subnets or pods",
-        format!("{remedy}; see `berthctl import csv --help`"),
-    )
-}
-
-/// Suggests a `--column` mapping for a table with an unrecognized header, using the cell above the
-/// first address. Returns the table's width and the mapping.
-fn suggestion(rows: &[Vec<String>]) -> Option<(usize, String)> {
-    let field = |cell: &str| match (parse::address(cell), parse::network(cell)) {
-        (Ok(_), _) => Some("address"),
-        (_, Ok(_)) => Some("cidr"),
-        _ => parse::ranges(cell).ok().map(|_| "range"),
-    };
-    rows.windows(2).find_map(|pair| {
-        pair[0].iter().zip(&pair[1]).find_map(|(header, cell)| {
-            let is_header = (1..=100).contains(&header.len()) && field(header).is_none();
-            Some((
-                pair[0].len(),
-                format!("{header}={}", field(cell).filter(|_| is_header)?),
-            ))
-        })
-    })
 }
 
 /// Returns true if `cell` contains an IP address, a range or a CIDR.

@@ -2,6 +2,7 @@ mod exports;
 mod fuzz;
 mod layouts;
 mod mentions;
+mod unknown;
 mod workbooks;
 
 use std::io::Read;

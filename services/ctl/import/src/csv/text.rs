@@ -12,6 +12,8 @@ pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// that is never closed.
 const ROW_BYTES_MAX: usize = 1 << 20;
 
+const NAME_ENCODING: &str = "name its encoding, for example with --encoding gbk for Chinese";
+
 /// An error that prevents a whole file from being imported, with advice on fixing it.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
@@ -38,6 +40,13 @@ impl From<io::Error> for Unreadable {
             )
         })
     }
+}
+
+/// Returns true if `text` was probably not written in Windows-1252. Western languages rarely have
+/// three letters beyond ASCII in a row.
+fn is_garbled(text: &str) -> bool {
+    let mut runs = text.split(|letter: char| letter.is_ascii());
+    runs.any(|run| run.chars().count() >= 3)
 }
 
 pub(super) struct Text<R> {
@@ -87,6 +96,29 @@ impl<R: Read> Text<R> {
         self.piece.get_ref()
     }
 
+    /// Adds the advice to name the file's encoding to `why`, if the encoding had to be guessed.
+    pub fn with_encoding_hint(&self, mut why: Unreadable) -> Unreadable {
+        if self.is_guessed && is_garbled(&why.remedy) {
+            why.remedy = format!("it is not UTF-8, so {NAME_ENCODING}");
+        } else if self.is_guessed {
+            why.remedy = format!(
+                "it is not UTF-8, so {NAME_ENCODING}; if it is Windows-1252, {}",
+                why.remedy
+            );
+        }
+        why
+    }
+
+    /// Fails if the guessed encoding has garbled a cell of the `header`, because that column would
+    /// not be recognized.
+    pub fn check_header(&self, header: &[String]) -> Result<(), Unreadable> {
+        if self.is_guessed && header.iter().any(|cell| is_garbled(cell)) {
+            let what = "has a header that is neither UTF-8 nor Windows-1252";
+            return Err(Unreadable::new(what, NAME_ENCODING));
+        }
+        Ok(())
+    }
+
     fn next_bytes(&mut self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.input
@@ -117,7 +149,8 @@ impl<R: Read> Text<R> {
             String::with_capacity(decoder.max_utf8_buffer_length(bytes.len()).unwrap_or(0));
         if let (_, _, true) = decoder.decode_to_string(bytes, &mut text, self.is_last_piece) {
             let what = format!("is not valid {}", decoder.encoding().name());
-            return Err(Unreadable::new(what, "save it as \"CSV UTF-8\""));
+            let remedy = "save it as \"CSV UTF-8\", or name the right encoding with --encoding";
+            return Err(Unreadable::new(what, remedy));
         }
         let rest = text.strip_prefix('\n').filter(|_| self.ended_with_return);
         self.ended_with_return = text.ends_with('\r');

@@ -66,6 +66,7 @@ impl Within {
                 name: entry.label().1,
                 cause: "--within has only a part of it".into(),
                 prefixes: ranges,
+                is_withheld: false,
             }),
             _ => Some(entry),
         }

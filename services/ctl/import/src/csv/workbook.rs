@@ -215,7 +215,7 @@ fn text(value: &Data) -> String {
                 format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
             }
         },
-        Data::Error(CellErrorType::NA) => String::new(),
+        Data::Error(CellErrorType::NA) => "#N/A".to_owned(),
         Data::Error(error) => format!("{NO_RESULT}shows the error {error}; correct its formula"),
         other => other.to_string(),
     }

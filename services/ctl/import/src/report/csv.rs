@@ -10,6 +10,8 @@ use berthctl_common::output::{Document, Format};
 /// The maximum number of rows or subnets that the text output lists individually. The other formats
 /// list all of them.
 const NAMED_MAX: usize = 50;
+/// The maximum length of the reason why a row is refused or skipped.
+const CAUSE_BYTES_MAX: usize = 1_000;
 
 /// The reason that is shown for a skipped row which contains only a free address. The text output
 /// does not list these rows individually, because a note summarizes them.
@@ -51,7 +53,7 @@ pub struct NewSubnet {
 }
 
 /// The outcome of importing one row of a file.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Row {
     /// The file's name as given on the command line. For a workbook, the sheet's name follows in
     /// brackets.
@@ -71,8 +73,10 @@ pub struct Row {
 }
 
 impl Row {
-    /// Sets the row's action and the reason for it.
-    pub fn decide(&mut self, action: &str, cause: String) {
+    /// Sets the row's action and the reason for it. The reason may quote a cell of any length, so
+    /// it is truncated.
+    pub fn decide(&mut self, action: &str, mut cause: String) {
+        cause.truncate(cause.floor_char_boundary(CAUSE_BYTES_MAX));
         self.action = action.into();
         self.cause = cause;
     }
@@ -141,7 +145,7 @@ impl Report {
             let name = if row.name.is_empty() {
                 String::new()
             } else {
-                format!(" ({} {})", row.kind, row.name)
+                format!(" ({} {:.300})", row.kind, row.name)
             };
             format!("{} row {}{name} {word}: {}", row.file, row.row, row.cause)
         };

@@ -2,6 +2,7 @@
 
 use super::super::columns::{Column, Heading};
 use super::super::titles::Titles;
+use super::super::values::{is_blank, is_failed_lookup, is_formula_error};
 use super::super::workbook::NO_RESULT;
 use super::Source;
 use super::implied::{is_length, plain_mask, prefix_length};
@@ -17,14 +18,6 @@ pub(super) struct Cells<'a> {
     pub length: Option<&'a str>,
 }
 
-/// Returns true if `cell` is empty or contains a common way of writing "no value", such as "-" or
-/// "n/a".
-fn is_blank(cell: &str) -> bool {
-    ["", "-", "–", "—", "n/a", "#n/a", "null", "[]", "<empty>"]
-        .iter()
-        .any(|blank| cell.eq_ignore_ascii_case(blank))
-}
-
 impl<'a> Cells<'a> {
     pub fn new(
         header: &'a [Heading],
@@ -38,11 +31,10 @@ impl<'a> Cells<'a> {
             left: Vec::new(),
             length: None,
         };
-        for (heading, cell) in header.iter().zip(row).filter(|(_, cell)| !is_blank(cell)) {
-            if let Some(cause) = cell.strip_prefix(NO_RESULT)
-                && !matches!(heading.column, Column::Unknown | Column::Derived)
-            {
-                return Err(format!("the column {:.64} {cause}", heading.text));
+        for (heading, cell) in header.iter().zip(row) {
+            check_formula(heading, cell)?;
+            if is_blank(cell) {
+                continue;
             }
             if cells.length.is_none() && is_length(heading, cell) {
                 cells.length = Some(cell);
@@ -106,7 +98,7 @@ impl<'a> Cells<'a> {
             [] => Ok(""),
             [single] => Ok(single),
             [single, other, ..] => Err(format!(
-                "the row has two different values for one field, {single:?} and {other:?}, in two columns; move one to its own row, or leave a column out with --column 'HEADER=ignore'"
+                "the row has two different values for one field, \"{single:.64}\" and \"{other:.64}\", in two columns; move one to its own row, or leave a column out with --column 'HEADER=ignore'"
             )),
         }
     }
@@ -124,5 +116,25 @@ impl<'a> Cells<'a> {
             .find(|name| !name.is_empty())
             .map(valid_name)
             .unwrap_or_default())
+    }
+}
+
+/// Fails if `cell` is in an imported column, and its formula has no result.
+fn check_formula(heading: &Heading, cell: &str) -> Result<(), String> {
+    use Column::{Derived, Exclusions, Gateway, Last, Size, Status, Unknown};
+    if matches!(heading.column, Unknown | Derived) {
+        return Ok(());
+    }
+    // A failed lookup counts as an empty cell, unless the missing value could give pods addresses.
+    let is_essential = matches!(heading.column, Status | Last | Size | Exclusions | Gateway);
+    if is_formula_error(cell) || is_essential && is_failed_lookup(cell) {
+        return Err(format!(
+            "the column {:.64} shows the error {cell:.64}; correct its formula",
+            heading.text
+        ));
+    }
+    match cell.strip_prefix(NO_RESULT) {
+        Some(cause) => Err(format!("the column {:.64} {cause}", heading.text)),
+        None => Ok(()),
     }
 }

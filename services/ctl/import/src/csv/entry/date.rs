@@ -36,14 +36,14 @@ pub(super) fn until(text: &str) -> Result<Option<u64>, String> {
         Ok(&[month, day @ 13..=31, year @ 1000..=9999]) => iso(year, month, day),
         Ok(&[0..=31, _, _]) => {
             return Err(format!(
-                "the date {text:?} is ambiguous; write it like 2031-03-31"
+                "the date \"{text:.64}\" is ambiguous; write it like 2031-03-31"
             ));
         }
         _ => with_month_name(text).unwrap_or_else(|| text.to_owned()),
     };
     let end = time::parse(&rewritten).map_err(|_| {
         format!(
-            "{:?} is not a valid date; write it like 2031-03-31, or never",
+            "\"{:.64}\" is not a valid date; write it like 2031-03-31, or never",
             text.trim()
         )
     })?;

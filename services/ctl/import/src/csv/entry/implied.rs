@@ -57,7 +57,16 @@ pub(super) fn is_network(cells: &Cells) -> Option<bool> {
     let is_alone = ![Column::Last, Column::Pod, Column::Cidr]
         .into_iter()
         .any(|column| cells.has(column));
-    Some(is_alone && network.is_ok_and(|cidr| cidr.trunc() == cidr && host_bits(cidr) > 1))
+    let has_start = cells
+        .left
+        .iter()
+        .any(|(heading, _)| heading.is_range_start());
+    let is_range = has_start && cells.has(Column::Size);
+    Some(
+        is_alone
+            && !is_range
+            && network.is_ok_and(|cidr| cidr.trunc() == cidr && host_bits(cidr) > 1),
+    )
 }
 
 fn host_bits(network: IpNet) -> u8 {

@@ -6,24 +6,13 @@ use berth_proto::v1;
 use super::cells::Cells;
 use super::date::until;
 use super::implied::{self, InferredSubnet, Origin};
-use super::{Entry, Reservation, Source, skipped};
+use super::{Entry, Reservation, Source, ranges, skipped, status};
 use crate::csv::columns::Column;
 use crate::csv::infoblox::Object;
 
 /// The maximum number of addresses or ranges in one row. A limit is needed because each of them
 /// gets a copy of the row's text.
 const ADDRESSES_PER_ROW_MAX: usize = 256;
-
-/// Words that mark an address as free when they appear as its status, host or comment.
-const FREE_WORDS: [&str; 7] = [
-    "free",
-    "available",
-    "unused",
-    "unassigned",
-    "vacant",
-    "not in use",
-    "not used",
-];
 
 /// Returns one reservation for each address or range in the row. If the row also gives their
 /// subnet, that subnet is returned first.
@@ -32,23 +21,15 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     let written = cells.peek(Column::Address).unwrap_or_default();
     let ranges = if is_dns_record {
         parse::ranges(&cells.all(Column::Address).join(",")).map_err(|why| why.to_string())?
-    } else if cells.has(Column::Last) {
-        vec![range(
-            cells.one(Column::Address)?,
-            cells.one(Column::Last)?,
-        )?]
     } else {
-        // Read all address columns, since a host may have a separate column for each of its
-        // addresses.
-        let all = cells.all(Column::Address).into_iter();
-        all.map(|address| range(address, ""))
-            .collect::<Result<_, _>>()?
+        ranges::take(cells, Column::Address)?
     };
     if ranges.len() > ADDRESSES_PER_ROW_MAX {
         return Err(format!(
             "the row has more than {ADDRESSES_PER_ROW_MAX} addresses; split it"
         ));
     }
+    let has_subnet_column = cells.has(Column::Cidr) || cells.has(Column::Network);
     let best = if ranges[0].size() == 1 {
         Origin::Column
     } else {
@@ -59,25 +40,12 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
         InferredSubnet::Link => (Vec::new(), true),
         InferredSubnet::Unknown => (Vec::new(), false),
     };
-    let status = cells.one(Column::Status)?.to_lowercase();
-    let texts = [
-        Column::Owner,
-        Column::Host,
-        Column::Name,
-        Column::Description,
-    ]
-    .map(|column| cells.peek(column));
-    let texts = Vec::from_iter(texts.into_iter().flatten().map(str::to_lowercase));
-    let is_free = |text: &String| FREE_WORDS.contains(&text.as_str());
-    let cause = if is_free(&status) {
-        Some(format!("its status is {status}"))
-    } else {
-        texts
-            .first()
-            .filter(|_| texts.iter().all(is_free))
-            .map(|text| format!("it is marked as {text}"))
-    };
-    if let Some(cause) = cause {
+    // The status may describe the subnet in the row rather than the address. Other rows can still
+    // bring that subnet.
+    if has_subnet_column && status::is_out_of_service(cells) {
+        entries.clear();
+    }
+    if let Some(cause) = status::why_free(cells) {
         entries.extend(
             ranges
                 .iter()
@@ -86,14 +54,16 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
         return Ok(entries);
     }
     let is_exclusive = cells.has(Column::Owner) && !cells.has(Column::Tag) && !is_dns_record;
+    let has_status = !cells.all(Column::Status).is_empty();
     let request = reservation(cells)?;
     // Ignore numbers in unrecognized columns, since they are usually just row numbers or VLAN IDs.
-    let has_other_text = cells
-        .left
-        .iter()
-        .any(|(heading, cell)| heading.column == Column::Unknown && cell.parse::<u32>().is_err());
+    let has_other_text = cells.left.iter().any(|(heading, cell)| {
+        heading.column == Column::Unknown && cell.parse::<u32>().is_err()
+            || heading.text.eq_ignore_ascii_case("role")
+    });
     let is_bare = matches!(cells.source, Source::Other | Source::PhpIpam)
-        && status.is_empty()
+        && !has_status
+        && !status::has_used_flag(cells)
         && !has_other_text
         && request.until_wall_ms.is_none();
     entries.extend(ranges.into_iter().map(|range| {
@@ -134,33 +104,23 @@ fn reservation(cells: &mut Cells) -> Result<v1::ImportReservationRequest, String
     })
 }
 
-/// Parses an address range from the cells with its start and its optional end. Each address may
-/// have its subnet's prefix length attached, as in NetBox exports.
-fn range(first: &str, last: &str) -> Result<AddressRange, String> {
-    // Remove the prefix length from both ends of a range. Otherwise a start such as 10.0.3.0/24
-    // would be read as a whole network.
-    let without_prefix = |end: &str| {
-        parse::network(end).map_or_else(|_| end.to_owned(), |net| net.addr().to_string())
-    };
-    let ends = if last.is_empty() {
-        first.split_once('-')
-    } else {
-        Some((first, last))
-    };
-    let text = ends.map_or_else(
-        || first.to_owned(),
-        |(first, last)| format!("{}-{}", without_prefix(first), without_prefix(last)),
-    );
-    if let Ok(single) = parse::address(&text) {
-        return Ok(AddressRange {
-            first: single,
-            last: single,
-        });
-    }
-    match parse::ranges(&text).map_err(|why| why.to_string())?[..] {
-        [range] => Ok(range),
-        _ => Err(format!(
-            "{text:?} contains several ranges; put each in its own row"
-        )),
+impl Reservation {
+    /// Returns the reservation that keeps pods out of a prefix. `cause` says why they must not use
+    /// the prefix.
+    pub fn of_withheld(range: AddressRange, cause: &str) -> Self {
+        Self {
+            request: v1::ImportReservationRequest {
+                range: range.to_string(),
+                owner: "withheld prefix".into(),
+                comment: cause.to_owned(),
+                ..Default::default()
+            },
+            range,
+            is_exclusive: false,
+            is_dns_record: false,
+            is_link: false,
+            is_bare: false,
+            is_exported_as_used: false,
+        }
     }
 }

@@ -9,7 +9,8 @@ use super::super::aws;
 use super::super::columns::{Column, Heading};
 use super::super::infoblox::Object;
 use super::super::prefixes::spans;
-use super::{Cells, Entry, Source, skipped, split_list};
+use super::status::{self, Availability};
+use super::{Cells, Entry, Source, ranges, skipped, split_list};
 use berthctl_common::options::boolean;
 use berthctl_common::time;
 
@@ -57,26 +58,24 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
         .find(|name| !name.is_empty())
         .map(valid_name)
         .unwrap_or_default();
-    // Skip prefixes that pods must not use. A NetBox container only groups other prefixes, and a
-    // reserved or deprecated prefix is not available.
-    let status = match cells.source {
-        Source::Infoblox(Object::Container) => "container".into(),
-        _ => cells.one(Column::Status)?.to_lowercase(),
+    let availability = match cells.source {
+        Source::Infoblox(Object::Container) => {
+            Availability::Container("its status is container".into())
+        }
+        _ => status::of_subnet(cells)?,
     };
-    if ["container", "reserved", "deprecated"].contains(&status.as_str()) {
+    let is_withheld = matches!(availability, Availability::Withheld(_));
+    if let Availability::Container(cause) | Availability::Withheld(cause) = availability {
         return Ok(Entry::Skipped {
             kind: "subnet",
             name: label(&settings),
-            cause: format!("its status is {status}"),
+            cause,
             prefixes: spans(&settings),
+            is_withheld,
         });
     }
     settings.zone = aws::zone_name(cells.one(Column::Zone)?).into();
-    settings.exclusions = cells
-        .all(Column::Exclusions)
-        .into_iter()
-        .map(str::to_owned)
-        .collect();
+    settings.exclusions = exclusions(cells)?;
     // Use the first router as the gateway. Exclude the other routers' addresses, so that no pod
     // gets them.
     let mut routers = split_list(cells.one(Column::Routers)?).into_iter();
@@ -105,6 +104,18 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
         request,
         without_aws: None,
     })
+}
+
+/// Reads a subnet's exclusions, whose ends may be in columns of their own.
+fn exclusions(cells: &mut Cells) -> Result<Vec<String>, String> {
+    // A size in a subnet's row is the size of the subnet.
+    cells.all(Column::Size);
+    if cells.has(Column::Last) {
+        let ranges = ranges::take(cells, Column::Exclusions)?;
+        return Ok(ranges.iter().map(ToString::to_string).collect());
+    }
+    let written = cells.all(Column::Exclusions).into_iter();
+    Ok(written.map(str::to_owned).collect())
 }
 
 /// Reads a subnet's CIDRs, gateways and network kind from the row.

@@ -7,7 +7,7 @@ use zip::write::SimpleFileOptions;
 
 use super::super::columns::Mapping;
 use super::super::workbook::Workbook;
-use super::{Prepared, collect, read};
+use super::{Prepared, collect};
 
 const PLAN: &str = "Subnet:,10.7.0.0/24\nGateway:,10.7.0.1\nDNS:,10.7.0.2\n\nHostname,IP Address,iLO IP,Notes\n\
     db1,10.7.0.4,10.7.0.3,\"VIP 10.7.0.9, pool 10.7.0.20 - 10.7.0.29; see 192.0.2.1\"\n# old,10.7.0.5\n";
@@ -20,7 +20,8 @@ fn reserved(all: &Prepared) -> Vec<&str> {
         .collect()
 }
 
-/// Promise: each address in any cell that pods can get is named. With the remedy, a column's addresses are reserved instead (control).
+/// Promise: each address in a title, remark or ignored column that pods can get is named. A mapped
+/// column's addresses are reserved instead (control).
 #[test]
 fn an_address_in_any_cell_is_named() {
     let named = |all: &Prepared| {
@@ -31,12 +32,14 @@ fn an_address_in_any_cell_is_named() {
         Vec::from_iter(lists.map(|(addresses, _)| addresses.to_owned()))
     };
     let others = ["10.7.0.2, 10.7.0.5", "10.7.0.9, 10.7.0.20-10.7.0.29"];
-    assert_eq!(named(&read(PLAN)), [others[0], others[1], "10.7.0.3"]);
-    let mappings = ["IP Address=address", "iLO IP=address"]
-        .map(|text| Mapping::parse(text).expect("a mapping"));
-    let mapped = collect(PLAN.as_bytes(), None, &mappings)
-        .expect("readable")
-        .finish(&[], false);
+    let import = |mapping| {
+        let mappings = [Mapping::parse(mapping).expect("a mapping")];
+        let all = collect(PLAN.as_bytes(), None, &mappings).expect("readable");
+        all.finish(&[], false)
+    };
+    let ignored = import("iLO IP=ignore");
+    assert_eq!(named(&ignored), [others[0], others[1], "10.7.0.3"]);
+    let mapped = import("iLO IP=address");
     assert_eq!(reserved(&mapped), ["10.7.0.4", "10.7.0.3"]);
     assert_eq!(named(&mapped), others);
 }
