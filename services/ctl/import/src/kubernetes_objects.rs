@@ -165,7 +165,7 @@ impl Pod {
     }
 
     /// Returns the pod's interfaces from its Multus annotation. Any further addresses in the pod's
-    /// status are attributed to `eth0`. Fails if the annotation cannot be parsed.
+    /// status are attributed to `eth0`. Fails if the annotation or an address cannot be parsed.
     pub fn interfaces(&self) -> Result<Vec<Interface>, String> {
         let annotation = NETWORK_STATUS
             .iter()
@@ -185,8 +185,8 @@ impl Pod {
             .into_iter()
             .flatten()
             .map(|status| self.interface(status))
-            .collect();
-        let mut addresses = addresses(self.status.pod_ips.iter().map(|pod_ip| &pod_ip.ip));
+            .collect::<Result<_, _>>()?;
+        let mut addresses = self.addresses(self.status.pod_ips.iter().map(|pod_ip| &pod_ip.ip))?;
         addresses.retain(|at| {
             !interfaces
                 .iter()
@@ -204,8 +204,8 @@ impl Pod {
         Ok(interfaces)
     }
 
-    fn interface(&self, status: NetworkStatus) -> Interface {
-        Interface {
+    fn interface(&self, status: NetworkStatus) -> Result<Interface, String> {
+        Ok(Interface {
             network: if status.name.contains('/') {
                 status.name
             } else {
@@ -214,19 +214,22 @@ impl Pod {
             name: Some(status.interface)
                 .filter(|name| !name.is_empty())
                 .unwrap_or("eth0".into()),
-            addresses: addresses(&status.ips),
-        }
+            addresses: self.addresses(&status.ips)?,
+        })
     }
-}
 
-/// Parses the addresses, skips invalid ones, and returns them sorted with IPv4 first and without
-/// duplicates.
-fn addresses<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<IpAddr> {
-    let mut addresses: Vec<IpAddr> = texts
-        .into_iter()
-        .filter_map(|text| parse::address(text).ok())
-        .collect();
-    addresses.sort();
-    addresses.dedup();
-    addresses
+    /// Parses the pod's addresses, and returns them sorted with IPv4 first and without duplicates.
+    fn addresses<'a>(
+        &self,
+        texts: impl IntoIterator<Item = &'a String>,
+    ) -> Result<Vec<IpAddr>, String> {
+        let texts = texts.into_iter().filter(|text| !text.is_empty());
+        let mut addresses: Vec<IpAddr> = texts
+            .map(|text| parse::address(text))
+            .collect::<Result<_, _>>()
+            .map_err(|why| format!("an address of pod {} cannot be read ({why})", self.path()))?;
+        addresses.sort();
+        addresses.dedup();
+        Ok(addresses)
+    }
 }

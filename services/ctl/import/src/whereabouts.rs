@@ -243,7 +243,7 @@ impl Survey {
                 next,
             ));
         }
-        let pods = audit::Pods::new(&self.pods);
+        let pods = audit::Pods::new(&self.pods, &mut findings);
         let mut plans: Vec<(Group, Plan)> = Vec::new();
         for group in groups {
             let is_taken = |name: &str| {

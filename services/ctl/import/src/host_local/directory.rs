@@ -34,7 +34,8 @@ pub(super) struct Attachment {
     /// The evidence that the container no longer exists. `None` if it is still running, or if that
     /// cannot be determined.
     pub(super) gone: Option<&'static str>,
-    /// True if a running process has one of the addresses in its network namespace.
+    /// True if a running process belongs to the container, or has one of the addresses in its
+    /// network namespace.
     pub(super) is_in_use: bool,
 }
 
@@ -50,6 +51,7 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
     let named = directory.file_name().unwrap_or_default().to_string_lossy();
     let mut found: BTreeMap<(String, String), Vec<Entry>> = BTreeMap::new();
     let mut networks = Vec::new();
+    let mut other_files = Vec::new();
     for file in fs::read_dir(&directory)? {
         let file = file?;
         let name = file.file_name().to_string_lossy().into_owned();
@@ -58,6 +60,7 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
             continue;
         }
         let Ok(address) = name.parse::<IpAddr>() else {
+            other_files.push(name);
             continue;
         };
         let text = text_file(&file.path())?;
@@ -76,16 +79,23 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
             networks.join(", ")
         )));
     }
+    let is_own = |name: &String| name == "lock" || name.starts_with("last_reserved_ip");
+    if found.is_empty() && !other_files.is_empty() && !other_files.iter().any(is_own) {
+        return Err(io::Error::other(
+            "it contains none of host-local's files; give a directory such as /var/lib/cni/networks/NETWORK",
+        ));
+    }
     let live = live_addresses::addresses();
+    let running = live_addresses::container_ids();
+    let is_in_use = |container_id: &String, entries: &[Entry]| {
+        running.contains(container_id) || entries.iter().any(|entry| live.contains(&entry.address))
+    };
     let entries = || found.values().flatten();
     let some_are_live = entries().any(|entry| live.contains(&entry.address));
     let uptime_ms =
         machine::boot_time_ms().map_err(|error| io::Error::other(error.to_full_message()))?;
     let started = SystemTime::now() - Duration::from_millis(uptime_ms);
     let gone = |entries: &[Entry]| {
-        if entries.iter().any(|entry| live.contains(&entry.address)) {
-            return None;
-        }
         let is_young = |entry: &Entry| entry.written.elapsed().is_ok_and(|age| age < STARTUP_GRACE);
         if entries.iter().all(|entry| entry.written < started) {
             return Some(
@@ -100,14 +110,15 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
     let attachments = found.iter().map(|((container_id, interface), entries)| {
         let mut addresses: Vec<IpAddr> = entries.iter().map(|entry| entry.address).collect();
         addresses.sort();
+        let is_in_use = is_in_use(container_id, entries);
         Attachment {
             network: network.unwrap_or(&named).to_owned(),
             container_id: container_id.clone(),
             interface: interface.clone(),
             addresses: addresses.iter().map(IpAddr::to_string).collect(),
             pod: pod(&directory, &format!("{named}-{container_id}-{interface}")),
-            gone: gone(entries),
-            is_in_use: entries.iter().any(|entry| live.contains(&entry.address)),
+            gone: gone(entries).filter(|_| !is_in_use),
+            is_in_use,
         }
     });
     Ok(attachments.collect())

@@ -1,9 +1,15 @@
 //! Finds the IP addresses in the network namespaces of all processes on this machine. This detects
 //! running pods regardless of which container runtime started them.
+//!
+//! A pod in a sandbox such as gVisor, or in a virtual machine, may keep its address outside its
+//! network namespace. So this module also finds the IDs of the containers that have a process.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// The number of hex digits in a container ID of containerd, CRI-O or Docker.
+const CONTAINER_ID_DIGITS: usize = 64;
 
 /// Returns the addresses in all network namespaces that this process can inspect. Without root
 /// privileges, that may be few or none.
@@ -15,15 +21,35 @@ pub(super) fn addresses() -> BTreeSet<IpAddr> {
         let Ok(namespace) = fs::read_link(path.join("ns/net")) else {
             continue;
         };
-        if !namespaces.insert(namespace) {
+        if namespaces.contains(&namespace) {
             continue;
         }
-        // Ignore read errors, because the files disappear if the process exits in the meantime.
-        let text = |name: &str| fs::read_to_string(path.join(name)).unwrap_or_default();
-        found.extend(ipv4(&text("net/fib_trie")).map(IpAddr::V4));
-        found.extend(ipv6(&text("net/if_inet6")).map(IpAddr::V6));
+        // The files disappear if the process exits in the meantime. Another process of the same
+        // namespace is then read instead. `if_inet6` is also missing if IPv6 is switched off.
+        let table = fs::read_to_string(path.join("net/if_inet6")).unwrap_or_default();
+        let Ok(trie) = fs::read_to_string(path.join("net/fib_trie")) else {
+            continue;
+        };
+        namespaces.insert(namespace);
+        found.extend(ipv4(&trie).map(IpAddr::V4));
+        found.extend(ipv6(&table).map(IpAddr::V6));
     }
     found
+}
+
+/// Returns the container IDs in the command lines and cgroups of all processes. Container runtimes
+/// pass a sandbox's ID to its shim, and name its cgroup after the ID.
+pub(super) fn container_ids() -> HashSet<String> {
+    let mut ids = HashSet::new();
+    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        for name in ["cmdline", "cgroup"] {
+            let bytes = fs::read(process.path().join(name)).unwrap_or_default();
+            let words = bytes.split(|byte| !byte.is_ascii_hexdigit());
+            let found = words.filter(|word| word.len() == CONTAINER_ID_DIGITS);
+            ids.extend(found.map(|id| String::from_utf8_lossy(id).into_owned()));
+        }
+    }
+    ids
 }
 
 /// Extracts the local addresses from `/proc/PID/net/fib_trie`. Each appears on a line that is

@@ -48,7 +48,11 @@ fn parse(data: &Value, key: &str) -> Result<Value, String> {
     let keys: serde_json::Map<String, Value> = serde_json::from_str(content).map_err(|error| {
         format!("{key} in Terway's ConfigMap is not a JSON object ({error}); correct it")
     })?;
-    Ok(keys.into())
+    // Terway accepts keys in any letter case.
+    let keys = keys
+        .into_iter()
+        .map(|(key, value)| (key.to_lowercase(), value));
+    Ok(Value::Object(keys.collect()))
 }
 
 /// Applies a JSON merge patch (RFC 7386), as Terway does with a node's own ConfigMap. Unlike in the
@@ -216,12 +220,34 @@ impl Config {
                 to \"true\" in eni-config, and restart Terway's pod on each node before its import";
             found.push(Finding::new(Kind::Conflict, "", why));
         }
-        if self.daemon["enable_ip_prefix"] == true {
-            let why = "enable_ip_prefix: Berth cannot adopt ENIs with prefixes; replace these nodes with new ones";
-            found.push(Finding::new(Kind::Conflict, "", why));
-        }
+        let conflicts = entries(&self.daemon).filter_map(|(key, value)| conflict(key, value));
+        found.extend(conflicts.map(|why| Finding::new(Kind::Conflict, "", why)));
         found
     }
+}
+
+/// Returns the reason why a setting of `eni_conf` prevents the import. That is the case if the
+/// setting decides which addresses pods get, and the import cannot carry its value over.
+fn conflict(key: &str, value: &Value) -> Option<String> {
+    let is_list_of_ids = |ids: &Value| {
+        ids.as_array()
+            .is_some_and(|ids| ids.iter().all(Value::is_string))
+    };
+    let why = match key {
+        "enable_ip_prefix" if *value != false => {
+            "Berth cannot adopt ENIs with prefixes; replace these nodes with new ones"
+        }
+        "ip_stack" if *value != "ipv4" && *value != "dual" => {
+            "the import knows only ipv4 and dual; replace these nodes with new ones"
+        }
+        "vswitches" if !entries(value).all(|(_, ids)| is_list_of_ids(ids)) => {
+            "each zone needs a list of IDs; correct it"
+        }
+        "security_groups" if !is_list_of_ids(value) => "this must be a list of IDs; correct it",
+        "enable_eni_trunking" if !value.is_boolean() => "this must be true or false; correct it",
+        _ => return None,
+    };
+    Some(format!("{key}: {why}"))
 }
 
 /// Returns the advice for a Terway setting, or `None` if Berth already behaves the same way.

@@ -207,7 +207,9 @@ impl Plan {
         if has_eni || !config.keeps_pods() {
             self.restarts.push(path(pod));
         }
-        if !has_eni && annotation(pod, TERWAY_RESERVATION).eq_ignore_ascii_case("true") {
+        // Terway also accepts the other spellings of true that Go's `ParseBool` knows.
+        let reservation = annotation(pod, TERWAY_RESERVATION).to_lowercase();
+        if !has_eni && ["true", "t", "1"].contains(&reservation.as_str()) {
             self.request
                 .fixed
                 .push(fixed(pod, addresses(pod), Some(TTL_MIN)));
@@ -232,6 +234,8 @@ impl Plan {
             let kind = &allocation["allocationType"];
             if !["", "eth0"].contains(&text(&allocation["interface"])) {
                 conflicts.push(format!("pod {pod} has several ENIs, and Berth adopts only that of eth0; delete the pod and its PodENI"));
+            } else if !["", "Elastic", "Fixed"].contains(&text(&kind["type"])) {
+                conflicts.push(format!("PodENI {pod} has the unknown allocation type {}, so its address may be fixed; delete the pod and its PodENI", kind["type"]));
             } else if kind["type"] == "Fixed" {
                 let both = ["ipv4", "ipv6"].map(|family| text(&allocation[family]).to_owned());
                 // If the TTL cannot be parsed, keep the address indefinitely, as Terway does.

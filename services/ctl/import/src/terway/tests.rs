@@ -144,3 +144,32 @@ fn rules_are_carried_over_and_the_rest_is_listed() {
     survey.shapes_bandwidth = true;
     assert!(!messages(&plan(&survey, json!({})), Kind::Setting).contains("bandwidth"));
 }
+
+/// Promise: a value that decides about pods' addresses is understood as Terway understands it, or
+/// is a conflict. Known values are no conflict (control).
+#[test]
+fn unknown_values_are_conflicts() {
+    for (key, value, is_conflict) in [
+        ("ip_stack", json!("ipv6"), true),
+        ("Enable_IP_Prefix", json!(true), true),
+        ("security_groups", json!("sg-a"), true),
+        ("IP_Stack", json!("dual"), false),
+    ] {
+        let mut survey = survey();
+        let daemon = json!({"vswitches": {"zone-a": ["vsw-a"]}, key: value});
+        survey.config_maps[0]["data"]["eni_conf"] = daemon.to_string().into();
+        let planned = plan(&survey, json!({}));
+        assert_eq!(
+            planned.is_blocked(&Default::default()),
+            is_conflict,
+            "{key}"
+        );
+        assert_eq!(planned.is_dual_stack, !is_conflict);
+    }
+    let mut survey = survey();
+    survey.pod_enis[0]["spec"]["allocations"][0]["allocationType"]["type"] = "Sticky".into();
+    survey.pods[0]["metadata"]["annotations"] = json!({"k8s.aliyun.com/pod-ip-reservation": "1"});
+    let planned = plan(&survey, json!({}));
+    assert!(planned.pod_eni_conflicts[0].contains("Sticky"));
+    assert_eq!(planned.request.fixed[0].pod, "web");
+}

@@ -12,7 +12,7 @@ use super::group::Group;
 use super::records::{Entry, Records};
 use crate::kubernetes_objects::{Interface, Pod};
 use crate::plan::{Attachment, BerthState, Plan};
-use crate::report::takeover::Kind;
+use crate::report::takeover::{Finding, Kind};
 
 /// The closing sentence of each message about an inconsistency in Whereabouts' own records.
 pub(super) const PODS_DECIDE: &str =
@@ -42,8 +42,21 @@ struct Shown<'a> {
 }
 
 impl<'a> Pods<'a> {
-    pub(super) fn new(pods: &'a [Pod]) -> Self {
-        let read = |pod: &'a Pod| (pod.path(), (pod, pod.interfaces().unwrap_or_default()));
+    /// Reads the pods' interfaces, and adds a finding for each pod whose status cannot be parsed.
+    pub(super) fn new(pods: &'a [Pod], findings: &mut Vec<Finding>) -> Self {
+        let read = |pod: &'a Pod| {
+            let interfaces = pod.interfaces().unwrap_or_else(|why| {
+                findings.push(Finding {
+                    kind: Kind::Mismatch,
+                    address: None,
+                    message: format!(
+                        "{why}, so only the addresses that Whereabouts records for it are adopted; if it has others, delete the pod"
+                    ),
+                });
+                Vec::new()
+            });
+            (pod.path(), (pod, interfaces))
+        };
         Self(pods.iter().map(read).collect())
     }
 }

@@ -36,6 +36,10 @@ const RANGE_KEYS: [&str; 4] = ["range", "range_start", "range_end", "exclude"];
 const ROUTE_KEYS: [&str; 7] = ["dst", "gw", "mtu", "advmss", "priority", "table", "scope"];
 const DNS_KEYS: [&str; 4] = ["nameservers", "domain", "search", "options"];
 
+/// The file that Whereabouts reads if a configuration names none. Whereabouts' installer writes it,
+/// with nothing but the access to Kubernetes.
+const DEFAULT_CONFIGURATION_PATH: &str = "/etc/cni/net.d/whereabouts.d/whereabouts.conf";
+
 // This list of CNI versions and the next three constants are copies of the limits that `berth-cni`
 // enforces.
 const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
@@ -115,8 +119,8 @@ pub(super) fn count_whereabouts_uses(config: &Value) -> usize {
 /// Returns a message for each setting that has a different effect after the switch to Berth.
 pub(super) fn changes(plugin: &Value, ipam: &Value) -> Vec<String> {
     let mut notes = Vec::new();
-    if let Some(path) = ipam["configuration_path"].as_str() {
-        notes.push(format!("Berth does not read ipam.configuration_path; copy any exclude, gateway, routes and dns from {path} into ipam first"));
+    if ipam["configuration_path"] == DEFAULT_CONFIGURATION_PATH {
+        notes.push(format!("Berth does not read ipam.configuration_path; copy any exclude, gateway, routes and dns from {DEFAULT_CONFIGURATION_PATH} into ipam first"));
     }
     if plugin["capabilities"]["ips"] == true {
         notes.push("with capabilities.ips, a pod gets exactly the `ips` that it asks for, or a refusal; check that they are in the range".into());
@@ -124,8 +128,33 @@ pub(super) fn changes(plugin: &Value, ipam: &Value) -> Vec<String> {
     notes
 }
 
-/// Returns the reason why `berth-cni` would reject this configuration, or `None` if it would accept
-/// it. The address ranges are checked elsewhere.
+/// Returns true if `value` has a key that limits the addresses in several letter cases, with
+/// different values. Whereabouts uses the last one in the text, but parsing has lost that order.
+fn has_ambiguous_limit(value: &Value) -> bool {
+    let Some(object) = value.as_object() else {
+        return value
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(has_ambiguous_limit);
+    };
+    let is_ambiguous = |key: &&str| {
+        let spellings = object
+            .iter()
+            .filter(|(written, _)| written.eq_ignore_ascii_case(key));
+        let mut values = spellings
+            .map(|(_, value)| value)
+            .filter(|value| !is_empty(value));
+        values
+            .next()
+            .is_some_and(|first| values.any(|other| other != first))
+    };
+    let mut limits = RANGE_KEYS.iter().chain(&["gateway", "ipRanges"]);
+    limits.any(is_ambiguous) || object.values().any(has_ambiguous_limit)
+}
+
+/// Returns the reason why `berth-cni` would reject this configuration, or why it could give out
+/// addresses that Whereabouts does not. The address ranges are checked elsewhere.
 pub(super) fn obstacle(
     config: &Value,
     plugin: &Value,
@@ -153,6 +182,14 @@ pub(super) fn obstacle(
         )
     } else if count_whereabouts_uses(config) > 1 {
         "uses Whereabouts in several plugins: create a separate definition for each".into()
+    } else if let Some(path) = ipam["configuration_path"].as_str()
+        && path != DEFAULT_CONFIGURATION_PATH
+    {
+        format!(
+            "takes settings from the nodes' file {path}, which berthctl cannot read: copy any exclude, range_start, range_end, gateway, routes and dns from that file into ipam, and remove configuration_path"
+        )
+    } else if has_ambiguous_limit(&plugin["ipam"]) {
+        "has a range, exclude or gateway in two letter cases, with different values: remove the wrong one".into()
     } else if network.len() > NAME_BYTES_MAX {
         format!(
             "has a name of more than {NAME_BYTES_MAX} bytes: set a shorter `name` in its config"

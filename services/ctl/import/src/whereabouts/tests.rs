@@ -383,3 +383,30 @@ fn what_the_plugin_would_refuse_is_a_conflict() {
         assert!(obstacle.contains(words), "{obstacle}");
     }
 }
+
+/// Promise: limits that the import cannot see, or cannot tell apart, block a definition. The
+/// default configuration file does not (control).
+#[test]
+fn unknown_limits_are_an_obstacle() {
+    let default = "/etc/cni/net.d/whereabouts.d/whereabouts.conf";
+    for (key, value, is_blocked) in [
+        ("configuration_path", json!("/etc/storage.conf"), true),
+        ("Exclude", json!(["10.5.0.9"]), true),
+        ("configuration_path", json!(default), false),
+    ] {
+        let ipam = json!({"range": "10.5.0.0/24", "exclude": ["10.5.0.8"], key: value});
+        assert_eq!(definition("storage", ipam).obstacle.is_some(), is_blocked);
+    }
+}
+
+/// Promise: a pod's address that cannot be read is reported, and not taken for no address.
+#[test]
+fn an_unreadable_address_is_reported() {
+    let why = pod("odd", "storage", &["10.5.0.010"])
+        .interfaces()
+        .expect_err("unreadable");
+    assert!(
+        why.contains("shop/odd") && why.contains("leading zero"),
+        "{why}"
+    );
+}

@@ -1,6 +1,8 @@
 use super::read;
 use std::fs;
+use std::io::Read;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 /// As the plugin and libcni write them.
@@ -61,4 +63,42 @@ fn what_is_left_over_is_known() {
     let above = network.parent().expect("a folder");
     let refused = read(above, None).err().expect("no addresses").to_string();
     assert!(refused.contains("pods"), "{refused}");
+}
+
+/// Promise: a container with a process is running, even if no network namespace shows its address.
+/// Once the process has ended, it is gone (control).
+#[test]
+fn a_sandboxed_container_is_not_left_over() {
+    let (_folder, network) = written();
+    let id = format!("{:064x}", std::process::id());
+    let path = network.join("192.0.2.9");
+    fs::write(&path, &id).expect("written");
+    let file = fs::File::options().write(true).open(path).expect("there");
+    file.set_modified(SystemTime::UNIX_EPOCH).expect("set");
+    let is_gone = || read(&network, None).expect("readable")[0].gone.is_some();
+    let mut shim = Command::new("sh")
+        .args(["-c", "echo; read line", &id])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("it runs");
+    let mut output = shim.stdout.take().expect("a pipe");
+    output.read_exact(&mut [0]).expect("it has started");
+    let was_gone = is_gone();
+    // Waiting closes the shell's input, which ends it.
+    shim.wait().expect("it ends");
+    assert!(!was_gone && is_gone());
+}
+
+/// Promise: a directory of other files is refused, and not taken for a network without pods.
+#[test]
+fn another_directory_is_refused() {
+    let (folder, _) = written();
+    let refused = read(&folder.path().join("results"), None).err();
+    assert!(
+        refused
+            .expect("refused")
+            .to_string()
+            .contains("none of host-local's files")
+    );
 }
