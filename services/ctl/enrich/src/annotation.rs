@@ -7,6 +7,7 @@ use super::cache::{Candidate, HolderCache};
 use super::callers::Callers;
 use super::holder::DETAIL_NAMES;
 use super::parser::{Kind, Mention, Record};
+use super::stamp::Period;
 use super::table::Dialect;
 use berthctl_common::time::Moment;
 
@@ -19,6 +20,8 @@ struct Named<'a> {
     /// True if the log event has several timestamps, and the address belonged to different pods or
     /// nodes at those times.
     times_disagree: bool,
+    /// True if a candidate would be certain, had the record's date or time zone not been assumed.
+    depends_on_assumption: bool,
 }
 
 /// Describes the result of annotating a log record: whether any names were added, and how certain
@@ -31,6 +34,8 @@ pub enum Outcome {
     /// The record has several timestamps, and an address belonged to different pods or nodes at
     /// those times.
     TimesDisagree,
+    /// The record's date or time zone was assumed, and another choice may give another holder.
+    TimeAssumed,
     /// The record has a node's address, and several of the node's masqueraded pods may have made
     /// the connection.
     Masqueraded,
@@ -57,11 +62,15 @@ impl<W: Write> Writer<'_, W> {
             let mut candidates = cache.candidates(address, period?);
             let times_disagree = cache.add_other_candidates(mention, &mut candidates);
             let unlisted = callers.resolve(record, place, &mut candidates);
+            let depends_on_assumption = mention
+                .plausible
+                .is_some_and(|plausible| mark_uncertain(&mut candidates, plausible));
             (!candidates.is_empty()).then_some(Named {
                 mention,
                 candidates,
                 unlisted,
                 times_disagree,
+                depends_on_assumption,
             })
         };
         let named: Vec<Named> = record
@@ -108,6 +117,8 @@ impl<W: Write> Writer<'_, W> {
             Outcome::NoHolder
         } else if named.iter().all(is_certain) {
             Outcome::Certain
+        } else if named.iter().any(|entry| entry.depends_on_assumption) {
+            Outcome::TimeAssumed
         } else if named
             .iter()
             .flat_map(|entry| &entry.candidates)
@@ -218,6 +229,20 @@ impl<W: Write> Writer<'_, W> {
         }
         Ok(())
     }
+}
+
+/// Marks each candidate as uncertain that did not hold the address at all `plausible` times. A
+/// candidate that was found through a recorded connection is always marked, because the connection
+/// matches only the assumed time. Returns true if any candidate was certain before.
+fn mark_uncertain(candidates: &mut [Candidate], plausible: Period) -> bool {
+    let mut has_changed = false;
+    for candidate in candidates {
+        let is_from_flows = candidate.is_masqueraded || candidate.has_called;
+        if is_from_flows || !candidate.holder.likely.contains(plausible) {
+            has_changed |= std::mem::take(&mut candidate.is_certain);
+        }
+    }
+    has_changed
 }
 
 fn pairs(named: &[Named], separator: &str) -> String {

@@ -24,7 +24,8 @@ const HOLDER_BYTES: usize = 72;
 /// A pod, node, claim or reservation that may have had an address at the time of a log line.
 pub struct Candidate<'a> {
     pub holder: &'a Holder,
-    /// True if the candidate definitely had the address at that time. It is false in four cases:
+    /// True if the candidate definitely had the address at that time. It is false in five cases:
+    /// - the line's date or time zone was assumed, and the assumption matters,
     /// - the line has several times, which lead to different holders,
     /// - the candidate only had the address shortly before or after,
     /// - the history of that time was lost, or

@@ -1,5 +1,8 @@
 //! Converts the timestamps in a log to absolute times. It fills in a missing date, year or time
 //! zone, and records each assumption so that the user can be told.
+//!
+//! An assumption may be wrong, so this module also works out which other times a record could mean.
+//! A name is certain only if its holder had the address at all of those times.
 
 use clap::ValueEnum;
 use jiff::Timestamp;
@@ -15,6 +18,12 @@ pub const AHEAD_MS: u64 = 10 * 60 * 1_000;
 /// The maximum number of distinct warnings about a log. Some warnings quote text from the log, so
 /// without a limit there could be any number of them.
 const DOUBTS_MAX: usize = 100;
+/// How far the easternmost time zone is ahead of UTC.
+const EAST_MS_MAX: u64 = 14 * 3_600_000;
+/// How far the westernmost time zone is behind UTC.
+const WEST_MS_MAX: u64 = 12 * 3_600_000;
+/// The offsets of all time zones are multiples of this step.
+const ZONE_STEP_MS: u64 = 15 * 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum DateOrder {
@@ -34,6 +43,11 @@ pub enum LogWarning {
     Abbreviation(&'static str),
     ClockChange,
     BareNumber,
+    /// We joined a time of day with the record's only date, although nothing shows that the two
+    /// belong together.
+    DistantDate,
+    /// The line has no time, so we used the time of an earlier line.
+    InheritedTime,
     JsonDocument,
     /// A field named with `--address-field` is missing from the line. Contains the field's index in
     /// that option.
@@ -63,6 +77,12 @@ pub struct Calendar {
     pub date: Option<Date>,
     pub date_order: Option<DateOrder>,
     pub duration_unit_ns: Option<u64>,
+    /// When the log's file was last modified. A line that seems to be much newer than its file
+    /// probably dates from an earlier year.
+    pub modified: Option<Timestamp>,
+    /// All times that the current event could mean if our assumptions about it are wrong. It is
+    /// `None` if we assumed nothing. The value is taken after each event.
+    pub plausible: Option<Period>,
     /// The last timestamp whose missing year or date we filled in from `--year` or `--date`.
     /// Comparing the next timestamp with it shows when the log moves on to the next day or year.
     pub previous: Option<DateTime>,
@@ -80,6 +100,8 @@ impl Calendar {
             date: None,
             date_order: None,
             duration_unit_ns: None,
+            modified: None,
+            plausible: None,
             previous: None,
             doubts: Vec::new(),
         }
@@ -89,6 +111,11 @@ impl Calendar {
         if self.doubts.len() < DOUBTS_MAX && !self.doubts.contains(&doubt) {
             self.doubts.push(doubt);
         }
+    }
+
+    /// Records that the current event could also mean any time in `period`.
+    pub fn widen_plausible(&mut self, period: Period) {
+        self.plausible = Some(self.plausible.map_or(period, |known| known.hull(period)));
     }
 
     pub fn period(&mut self, stamp: Stamp) -> Option<Period> {
@@ -144,12 +171,14 @@ impl Calendar {
             .into_iter()
             .min_by_key(|date| date.duration_since(near_date).abs())?;
         let warnings = self.doubts.len();
+        let plausible = self.plausible;
         let period = self.period(Stamp::Civil(Civil {
             day: Some(Day::new(Some(date.year()), date.month(), date.day())),
             zone: civil.zone.or(line_zone.filter(|_| !self.is_zone_given)),
             ..civil
         }));
         self.doubts.truncate(warnings);
+        self.plausible = plausible;
         period
     }
 
@@ -185,6 +214,13 @@ impl Calendar {
             .filter_map(|back| in_year(latest.year() - back))
             .find(|date| *date <= latest)?;
         self.doubt(LogWarning::Year(date.year()));
+        let is_after_file = |modified| {
+            let modified_date = self.zone.to_datetime(modified).date();
+            date.duration_since(modified_date).as_hours() > 48
+        };
+        if self.modified.is_some_and(is_after_file) {
+            self.widen_plausible(Period::ANY_TIME);
+        }
         Some(date)
     }
 
@@ -208,6 +244,7 @@ impl Calendar {
             latest.date().yesterday().ok()?
         };
         self.doubt(LogWarning::Date(date));
+        self.widen_plausible(Period::ANY_TIME);
         Some(date)
     }
 
@@ -243,10 +280,26 @@ impl Calendar {
         }
         if !self.is_zone_given {
             self.doubt(LogWarning::Zone);
+            self.widen_plausible(self.in_any_zone(time)?);
         }
         if local.is_ambiguous() {
             self.doubt(LogWarning::ClockChange);
+            let [from_ms, until_ms] = both.map(|instant| instant.as_millisecond().unsigned_abs());
+            self.widen_plausible(Period { from_ms, until_ms });
         }
         Some(both)
+    }
+
+    /// Returns the period from the earliest to the latest instant that a local `time` denotes in
+    /// any time zone. Zones in which `time` has not come yet are left out.
+    fn in_any_zone(&self, time: DateTime) -> Option<Period> {
+        let utc_ms = u64::try_from(Offset::UTC.to_timestamp(time).ok()?.as_millisecond()).ok()?;
+        let from_ms = utc_ms.saturating_sub(EAST_MS_MAX);
+        let latest_ms = self.now.as_millisecond().unsigned_abs() + AHEAD_MS;
+        let length_ms = latest_ms.min(utc_ms + WEST_MS_MAX).saturating_sub(from_ms);
+        Some(Period {
+            from_ms,
+            until_ms: from_ms + length_ms / ZONE_STEP_MS * ZONE_STEP_MS,
+        })
     }
 }

@@ -3,14 +3,14 @@
 
 use super::calendar::{Calendar, LogWarning};
 use super::fields::{self, Field};
-use super::known_formats;
 use super::stamp::{Civil, Period, Stamp};
-use super::times;
+use super::{known_formats, other_times, split_time, times};
 
 /// The longest plausible capture window of a flow log record. The cloud vendors' windows are at
 /// most ten minutes long.
 const FLOW_MS_MAX: u64 = 60 * 60 * 1_000;
-const YEAR_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+const YEAR_MS: u64 = 366 * DAY_MS;
 
 /// The main time of a log event.
 #[derive(Debug, Clone, Copy)]
@@ -93,14 +93,22 @@ pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) ->
         .iter()
         .map(|name| fields::select(fields, name))
         .collect::<Option<_>>()?;
+    let field = |value| fields.iter().find(|field| std::ptr::eq(field.value, value));
+    if let [date, clock] = values[..]
+        && let Some(day) = times::whole_date(date)
+        && let Some(mut civil) = times::whole_clock(clock)
+    {
+        civil.day = Some(day);
+        return calendar.period(Stamp::Civil(civil)).map(Logged::known);
+    }
     if let [start, end] = values[..]
-        && let Some(period) = between(start, end, calendar)
+        && let Some(period) = between(field(start), field(end), fields, calendar)
     {
         return Some(Logged::known(period));
     }
-    calendar
-        .period(times::find(&values.join(&b' '))?)
-        .map(Logged::known)
+    let stamp = times::find(&values.join(&b' '))?;
+    let stamp = split_time::complete(stamp, field(values[0])?, fields, calendar);
+    calendar.period(stamp).map(Logged::known)
 }
 
 /// Detects the time of a table row or a JSON object from its fields.
@@ -110,6 +118,7 @@ pub fn from_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> 
     }
     let known = RecognizedFields::new(fields);
     let start = known.field(Role::Start);
+    let end = known.field(Role::End);
     // Use the "start" and "end" fields only if the record describes a network flow. In other logs
     // they may be the parameters of a query. Suricata's flow records have these fields inside an
     // object named "flow".
@@ -119,7 +128,7 @@ pub fn from_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> 
             .is_some_and(|parent| fields[parent].name == b"flow");
     let has_only_start = known.0.iter().all(|(role, _)| *role >= Role::Start);
     if (is_flow || has_only_start)
-        && let Some(period) = between(known.value(Role::Start), known.value(Role::End), calendar)
+        && let Some(period) = between(start.as_ref(), end.as_ref(), fields, calendar)
     {
         return Some(Logged {
             period,
@@ -133,8 +142,11 @@ pub fn from_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> 
         times::find(field.value)
             .filter(|stamp| matches!(stamp, Stamp::Civil(Civil { day: Some(_), .. })))
     };
+    let has_time_of_day = |field: &&Field| times::whole_date(field.value).is_none();
     let stamp = known
-        .stamp()
+        .stamp(fields, calendar)
+        .or_else(|| fields.iter().filter(has_time_of_day).find_map(dated))
+        .or_else(|| split_time::find(fields, calendar))
         .or_else(|| fields.iter().find_map(dated))
         .or_else(|| times::find(record));
     let period = match stamp {
@@ -149,11 +161,16 @@ pub fn from_text(line: &[u8], calendar: &mut Calendar) -> Option<Logged> {
     if let Some(period) = known.or_else(|| flow_of_eni(line)) {
         return Some(Logged::known(period));
     }
-    let mut stamp = times::find(line);
+    let mut stamp = times::find(line).or_else(|| known_formats::slow_query_stamp(line));
     if !stamp.is_some_and(|stamp| stamp.is_complete()) && line.contains(&b'=') {
-        let mut known = RecognizedFields::new(&fields::words(line));
+        let words = fields::words(line);
+        let mut known = RecognizedFields::new(&words);
         known.0.retain(|(role, _)| *role != Role::Start);
-        stamp = known.stamp().filter(Stamp::has_year).or(stamp);
+        let keyed = known.stamp(&words, calendar);
+        stamp = keyed.filter(Stamp::has_year).or(stamp);
+    }
+    if matches!(stamp, None | Some(Stamp::Civil(Civil { day: None, .. }))) && line.contains(&b':') {
+        stamp = split_time::find(&fields::words(line), calendar).or(stamp);
     }
     let period = match stamp {
         Some(stamp) => calendar.period(stamp),
@@ -186,23 +203,49 @@ impl<'a> RecognizedFields<'a> {
         self.field(role).map_or(&[], |field| field.value)
     }
 
-    fn stamp(&self) -> Option<Stamp> {
+    /// Returns the preferred timestamp, completed with the date and the zone from other `fields`.
+    fn stamp(&self, fields: &[Field], calendar: &mut Calendar) -> Option<Stamp> {
         let mut candidates = self.0.iter().filter(|(role, _)| *role <= Role::Start);
-        candidates.find_map(|(_, field)| {
-            let date = match times::find(field.value)? {
-                stamp if stamp.is_complete() => return Some(stamp),
-                Stamp::Civil(Civil { day: None, .. }) => self.value(Role::Date),
-                _ => &[],
-            };
-            times::find(&[date, field.value, self.value(Role::Zone)].join(&b' '))
+        candidates.find_map(|(role, field)| {
+            let stamp = times::find(field.value)?;
+            if stamp.is_complete() {
+                return Some(stamp);
+            }
+            if *role == Role::Date && times::whole_date(field.value).is_some() {
+                return None;
+            }
+            let zoned = [field.value, self.value(Role::Zone)].join(&b' ');
+            match split_time::complete(times::find(&zoned)?, field, fields, calendar) {
+                // Some dates, such as `Jan 31`, are recognized only before a time.
+                Stamp::Civil(Civil { day: None, .. }) => {
+                    times::find(&[self.value(Role::Date), &zoned].join(&b' '))
+                }
+                dated => Some(dated),
+            }
         })
     }
 }
 
-fn between(start: &[u8], end: &[u8], calendar: &mut Calendar) -> Option<Period> {
-    let start = times::find(start)?;
-    let end = times::find(end)?;
-    Some(calendar.period(start)?.hull(calendar.period(end)?))
+/// Returns the period from the time in the field `start` to the time in the field `end`.
+fn between(
+    start: Option<&Field>,
+    end: Option<&Field>,
+    fields: &[Field],
+    calendar: &mut Calendar,
+) -> Option<Period> {
+    let start_stamp = times::find(start?.value)?;
+    let end_stamp = times::find(end?.value)?;
+    let start_stamp = split_time::complete(start_stamp, start?, fields, calendar);
+    let dated_end = split_time::complete_end(end_stamp, start_stamp, end?, fields);
+    let first = calendar.period(start_stamp)?;
+    let mut last = calendar.period(dated_end)?;
+    // If the end has no date of its own and seems to lie before the start, it is on the next day.
+    let is_dateless = matches!(end_stamp, Stamp::Civil(Civil { day: None, .. }));
+    if is_dateless && last.until_ms < first.from_ms {
+        last.from_ms += DAY_MS;
+        last.until_ms += DAY_MS;
+    }
+    Some(first.hull(last))
 }
 
 /// If `record` comes from a cloud's flow log, returns the time window in which the flow was
@@ -230,8 +273,17 @@ fn flow(record: &[u8]) -> Option<Period> {
 fn bare_numbers(record: &[u8], calendar: &mut Calendar) -> Option<Period> {
     let now_ms = calendar.now.as_millisecond().unsigned_abs();
     let is_recent = |period: &Period| period.from_ms.abs_diff(now_ms) < YEAR_MS;
-    let period = flow(record).or_else(|| tokens(record).filter_map(times::unix).find(is_recent))?;
+    let window = flow(record);
+    let period = window.or_else(|| tokens(record).filter_map(times::unix).find(is_recent))?;
     calendar.doubt(LogWarning::BareNumber);
+    // A lone number may be a size or an ID, unless its key says that it is a time.
+    let is_keyed = |found: &other_times::KeyedStamp| {
+        matches!(found.stamp, Stamp::Unix(keyed) if keyed == period)
+            && other_times::is_relevant(found)
+    };
+    if window.is_none() && !other_times::scan(record).iter().any(is_keyed) {
+        calendar.widen_plausible(Period::ANY_TIME);
+    }
     Some(period)
 }
 

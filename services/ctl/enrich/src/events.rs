@@ -24,6 +24,8 @@ pub struct Part {
     pub event: Range<usize>,
     pub period: Option<Period>,
     pub start: Option<Start>,
+    /// All times that the event could mean, if its date or time zone had to be assumed.
+    pub plausible: Option<Period>,
     /// The log event's additional timestamps. We cannot tell which timestamp says when the event's
     /// IP addresses were in use. So we also look up who had the addresses at these times.
     pub other_periods: Vec<Period>,
@@ -101,10 +103,12 @@ impl Splitter<'_> {
             bytes,
             period: logged.map(|logged| logged.period),
             start: None,
+            plausible: None,
             other_periods: Vec::new(),
             logged,
         };
         let Some(logged) = logged.filter(|_| self.time_fields.is_empty()) else {
+            part.plausible = self.calendar.plausible.take();
             return part;
         };
         let span = session::span(event, columns, logged.period, self.calendar);
@@ -112,6 +116,7 @@ impl Splitter<'_> {
             part.period = Some(span.period);
             part.start = span.start;
         }
+        part.plausible = self.calendar.plausible.take();
         let duration_ms = span.map_or(0, |span| span.duration_ms);
         self.add_other_times(&mut part, event, columns, duration_ms);
         part

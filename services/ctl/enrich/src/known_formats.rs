@@ -7,7 +7,7 @@
 use super::calendar::Calendar;
 use super::fields::{self, Field};
 use super::other_times;
-use super::stamp::Period;
+use super::stamp::{Period, Stamp};
 use super::times;
 
 /// One entry for each known log format. The first element is a substring that identifies the
@@ -44,6 +44,16 @@ pub fn event_period(record: &[u8], fields: &[Field], calendar: &mut Calendar) ->
             .reduce(Period::hull)
     });
     by_key.or_else(|| wazuh_period(fields, calendar))
+}
+
+/// Parses a line such as `# Time: 260131 14:02:11`, which starts an entry in the slow query log of
+/// MariaDB or of an old MySQL.
+pub fn slow_query_stamp(line: &[u8]) -> Option<Stamp> {
+    let (date, clock) = line.strip_prefix(b"# Time: ")?.split_at_checked(6)?;
+    let day = times::whole_date(&[b"20", date].concat())?;
+    let mut civil = times::whole_clock(clock.trim_ascii())?;
+    civil.day = Some(day);
+    Some(Stamp::Civil(civil))
 }
 
 /// Returns the time of the log line that caused a Wazuh alert. The alert quotes that line in

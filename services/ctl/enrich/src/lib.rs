@@ -36,6 +36,7 @@ mod other_times;
 mod parser;
 mod servers;
 mod session;
+mod split_time;
 mod stamp;
 mod summary;
 mod table;
@@ -81,6 +82,7 @@ Examples:
 Text gets a suffix such as [berth 10.0.3.7=shop/web-0], a table gets a column, and JSON the member \"berth\". Nothing else
 changes. Near a hand-over, shop/web-0?|shop/web-1 names both holders; ? marks one that is only within the margin.
 If a line has several times that lead to different pods, all are named with ?.
+A name also gets ? if it depends on an assumed date or time zone; give those with --date and --time-zone.
 A node's address stands for the pod that made the line's call, as far as the node's flows tell, and else for all that may have.
 Assumptions and counts go to stderr.";
 
@@ -188,7 +190,12 @@ impl Enrich {
     fn parser(&self, session: &Session) -> Result<Parser, Error> {
         let zone = zone::selected_zone()
             .map_err(|why| Error::with_remedy(why, "or give the log's zone with --time-zone"))?;
+        let modified = self.file.as_ref().and_then(|path| {
+            let metadata = path.metadata().ok().filter(|metadata| metadata.is_file())?;
+            Timestamp::try_from(metadata.modified().ok()?).ok()
+        });
         let calendar = Calendar {
+            modified,
             is_zone_given: session.connection().time_zone.is_some(),
             year: self.year,
             date: self.date,

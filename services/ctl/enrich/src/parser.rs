@@ -2,6 +2,7 @@
 //! position at which to insert the pod names.
 
 mod lines;
+mod mentions;
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -11,14 +12,16 @@ use clap::ValueEnum;
 
 use super::calendar::{AHEAD_MS, Calendar, LogWarning};
 use super::event_time::{self, Logged};
-use super::events::{Part, Splitter, subslice_range};
+use super::events::Splitter;
 use super::fields::{self, Field};
 use super::session::Start;
 use super::stamp::Period;
 use super::table::{Dialect, Table};
+use super::times;
 use berthctl_common::addresses;
 pub use lines::content;
 use lines::{line_length, row_length, without_line_end};
+use mentions::mentions;
 
 /// The maximum size of a log record. A longer record is copied to the output without being parsed,
 /// which keeps memory use bounded.
@@ -26,9 +29,6 @@ pub const RECORD_BYTES_MAX: usize = 1 << 20;
 /// We look for the start of a table only in this many lines at the beginning of a log. We also stop
 /// looking after the first line that contains an address.
 const TITLE_LINES_MAX: u64 = 20;
-/// To remove duplicates, each address in a record is compared with the earlier ones, but only with
-/// the first this many. The limit avoids quadratic running time.
-const COMPARED_MENTIONS_MAX: usize = 256;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -78,6 +78,8 @@ pub struct Mention {
     /// The time period of the event in which the address appears.
     pub period: Option<Period>,
     pub start: Option<Start>,
+    /// All times that the event could mean, if its date or time zone had to be assumed.
+    pub plausible: Option<Period>,
     /// The log event's additional timestamps, as time ranges. The address might have been in use at
     /// one of these times, instead of during `period`.
     pub other_periods: Vec<Period>,
@@ -111,7 +113,10 @@ pub struct Parser {
     lines: u64,
     has_seen_address: bool,
     is_in_long_line: bool,
-    previous: Option<Logged>,
+    /// The time of the latest line that had one, and that line's [`Mention::plausible`].
+    previous: Option<(Logged, Option<Period>)>,
+    /// True if only indented lines have followed the line of `previous`.
+    is_continuable: bool,
 }
 
 impl Parser {
@@ -124,6 +129,7 @@ impl Parser {
             has_seen_address: false,
             is_in_long_line: false,
             previous: None,
+            is_continuable: false,
         }
     }
 
@@ -181,12 +187,12 @@ impl Parser {
                 record.kind = Kind::Header(table.dialect)
             }
             Some(table) if line.starts_with(b"#types") => record.kind = Kind::Types(table.dialect),
-            table
-                if line.starts_with(b"#")
-                    && !table.as_ref().is_some_and(|table| table.dialect.is_csv)
-                    && !addresses::has_any(line) => {}
+            Some(table) if !table.dialect.is_csv && is_comment(line) => {}
+            // A comment may give the time of the next lines, as in MySQL's slow query log.
+            None if is_comment(line) => drop(self.time_of_text(line)),
             _ => self.read(content(whole), &mut record),
         }
+        self.calendar.plausible = None;
         Ok(Some(record))
     }
 
@@ -287,17 +293,39 @@ impl Parser {
         let logged = if !layout.time_fields.is_empty() {
             event_time::selected(&fields, &layout.time_fields, calendar)
         } else if matches!(record.kind, Kind::Text) {
-            // An indented line without a time inherits the previous line's time, because
-            // `tcpdump -v` output and stack traces continue on indented lines.
-            let continued = self.previous.filter(|_| matches!(text, [b' ' | b'\t', ..]));
-            event_time::from_text(text, calendar).or(continued)
+            self.time_of_text(text)
         } else {
-            event_time::from_fields(text, &fields, calendar)
+            let logged = event_time::from_fields(text, &fields, calendar);
+            self.previous = logged.map(|logged| (logged, calendar.plausible));
+            self.is_continuable = true;
+            logged
         };
-        self.previous = logged;
         self.split(text, &fields, logged, record);
         self.has_seen_address |= !record.mentions.is_empty();
         record.table = table;
+    }
+
+    /// Returns the time of a text line. A line without one inherits the time of an earlier line.
+    fn time_of_text(&mut self, text: &[u8]) -> Option<Logged> {
+        let logged = event_time::from_text(text, &mut self.calendar);
+        // An indented line continues the previous line, as in `tcpdump -v` or a stack trace.
+        let is_indented = matches!(text, [b' ' | b'\t', ..]);
+        if logged.is_some() || !is_indented && times::find(text).is_some() {
+            self.previous = logged.map(|logged| (logged, self.calendar.plausible));
+            self.is_continuable = true;
+            return logged;
+        }
+        self.is_continuable &= is_indented;
+        let (inherited, plausible) = self.previous?;
+        if self.is_continuable {
+            self.calendar.plausible = plausible;
+        } else if addresses::has_any(text) {
+            self.calendar.doubt(LogWarning::InheritedTime);
+            self.calendar.widen_plausible(Period::ANY_TIME);
+        } else {
+            return None;
+        }
+        Some(inherited)
     }
 
     /// Splits the record into events, finds its addresses, and assigns each address the period of
@@ -350,44 +378,7 @@ fn looks_like_json(text: &[u8]) -> bool {
     }
 }
 
-/// Finds the addresses in the `wanted` fields, or in the whole text if `wanted` is empty. Each
-/// address gets the time of the part that contains it. `parts` must be sorted by their position in
-/// `text`.
-fn mentions(text: &[u8], parts: &[Part], fields: &[Field], wanted: &[String]) -> Vec<Mention> {
-    let mut mentions: Vec<Mention> = Vec::with_capacity(2);
-    let mut scan = |value: &[u8], field| {
-        let value = subslice_range(text, value);
-        let first = parts.partition_point(|part| part.bytes.end <= value.start);
-        for part in parts[first..]
-            .iter()
-            .take_while(|part| part.bytes.start < value.end)
-        {
-            let bytes = part.bytes.start.max(value.start)..part.bytes.end.min(value.end);
-            addresses::scan(&text[bytes], |address| {
-                let mention = Mention {
-                    address,
-                    field,
-                    period: part.period,
-                    start: part.start,
-                    other_periods: part.other_periods.clone(),
-                    event: part.event.clone(),
-                };
-                if !mentions[..mentions.len().min(COMPARED_MENTIONS_MAX)].contains(&mention) {
-                    mentions.push(mention);
-                }
-            });
-        }
-    };
-    if wanted.is_empty() {
-        scan(text, 0);
-    }
-    for (index, name) in wanted.iter().enumerate() {
-        for value in fields::select_all(fields, name)
-            .into_iter()
-            .filter(|value| !value.is_empty())
-        {
-            scan(value, index);
-        }
-    }
-    mentions
+/// Returns true if `line` starts with `#` and contains no address.
+fn is_comment(line: &[u8]) -> bool {
+    line.starts_with(b"#") && !addresses::has_any(line)
 }

@@ -16,6 +16,12 @@ pub struct Period {
 }
 
 impl Period {
+    /// The period that contains every other period.
+    pub const ANY_TIME: Self = Self {
+        from_ms: 0,
+        until_ms: u64::MAX,
+    };
+
     /// Returns the shortest period that contains both `self` and `other`.
     pub fn hull(self, other: Self) -> Self {
         Self {

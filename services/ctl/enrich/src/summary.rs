@@ -31,6 +31,8 @@ pub struct Summary {
     has_noted_missing_time: bool,
     #[serde(skip)]
     has_noted_several_times: bool,
+    #[serde(skip)]
+    has_noted_assumed_time: bool,
     noted_gaps: BTreeSet<u64>,
     noted_flow_gaps: BTreeSet<[String; 2]>,
 }
@@ -82,11 +84,12 @@ impl Summary {
             Outcome::Certain
             | Outcome::Uncertain
             | Outcome::TimesDisagree
+            | Outcome::TimeAssumed
             | Outcome::Masqueraded => self.named += 1,
         }
         self.uncertain += u64::from(matches!(
             outcome,
-            Outcome::Uncertain | Outcome::TimesDisagree
+            Outcome::Uncertain | Outcome::TimesDisagree | Outcome::TimeAssumed
         ));
         self.masqueraded += u64::from(outcome == Outcome::Masqueraded);
         if outcome == Outcome::Masqueraded && self.masqueraded == 1 {
@@ -105,6 +108,14 @@ impl Summary {
             return Some(
                 "it has several times, at which different pods had the address, so all are named with \"?\". Choose \
                 one with --time-field; if a time has no zone, give that with --time-zone"
+                    .to_owned(),
+            );
+        }
+        if outcome == Outcome::TimeAssumed
+            && !std::mem::replace(&mut self.has_noted_assumed_time, true)
+        {
+            return Some(
+                "its time had to be assumed, and another time could give another holder, so its names have a \"?\""
                     .to_owned(),
             );
         }
@@ -189,6 +200,8 @@ pub fn explain(doubt: &LogWarning, used: &TimeZone, address_fields: &[String]) -
         LogWarning::UnusedStart(key) => format!("{key:?} is not taken as the session's start, because this layout is unknown; if the session began then, name it with --time-field"),
         LogWarning::UnusedDuration(key) => format!("{key:?} does not count, because this layout is unknown; if the session lasted that long, give its unit with --duration-unit"),
         LogWarning::BareNumber => "assuming that a number in it is a Unix time; give the right field with --time-field".into(),
+        LogWarning::DistantDate => "assuming that its time of day belongs to its only date. To confirm that, name both with --time-field DATE,TIME".into(),
+        LogWarning::InheritedTime => "it has an address but no time; assuming the time of the last line that has one".into(),
         LogWarning::JsonDocument => "this JSON is not one whole object on one line, so it gets no names; split a document first, as with `jq -c .` or `jq -c '.[]'`".into(),
     }
 }

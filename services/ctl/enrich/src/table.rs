@@ -136,7 +136,9 @@ impl Table {
             .iter()
             .any(|cell| is_word(cell) && addresses::has_any(cell));
         let has_time = cells.iter().any(|cell| times::is_whole(cell));
-        let begins_as_syslog = times::find(cells[0]).is_some() && !times::is_whole(cells[0]);
+        let begins_as_syslog = times::find(cells[0]).is_some()
+            && !times::is_whole(cells[0])
+            && times::whole_clock(cells[0]).is_none();
         let is_data = if self.header.is_some() {
             has_address || has_time
         } else {
@@ -174,7 +176,7 @@ impl Table {
         }
         let has = match self.header {
             Some(_) => format!(
-                "its columns are {}",
+                "its columns are {:.2000}",
                 String::from_utf8_lossy(&self.names.join(&b", "[..]))
             ),
             None => format!("it has {} columns and no header", columns.len()),

@@ -1,5 +1,6 @@
 //! Whole logs through the parser, the cache and the writer.
 
+mod assumptions;
 mod formats;
 mod sessions;
 mod several_times;

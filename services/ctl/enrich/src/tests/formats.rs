@@ -40,11 +40,14 @@ const OBJECTS: &str = r#"{"__time__":"1769869000","end":"1769868132","srcaddr":"
 {"ts":1.76986813125e+09,"peer":"10.0.3.7"}
 {"seen":"31\/Jan\/2026:14:02:11 +0000","peer":"::ffff:10.0.3.7"}"#;
 
-/// What stands between « and » is added to the log.
+/// What stands between « and » is added to the log. The user has given its zone and first date.
 #[track_caller]
 fn adds(layout: Layout, marked: &str) {
     let log: String = marked.split(['«', '»']).step_by(2).collect();
-    assert_eq!(Run::new(layout).text(&log), marked.replace(['«', '»'], ""));
+    let mut run = Run::new(layout);
+    run.parser.calendar.is_zone_given = true;
+    run.parser.calendar.date = Some(jiff::civil::date(2026, 1, 31));
+    assert_eq!(run.text(&log), marked.replace(['«', '»'], ""));
 }
 
 /// Promise: the time and the address are found in the logs of firewalls, servers and clouds.
@@ -64,7 +67,7 @@ fn lines_get_the_pod_of_their_time() {
         );
     }
     for log in [
-        "14:02:11.25 IP (ttl 64)\n    10.0.3.7.80 > x« [berth 10.0.3.7=shop/web]»\n10.0.3.7 took 14:02:11\n",
+        "14:02:11.25 IP (ttl 64)\n    10.0.3.7.80 > x« [berth 10.0.3.7=shop/web]»\n10.0.3.7 took 14:02:11« [berth 10.0.3.7=shop/web?]»\n",
         r#"[{"timestamp":1769868131000,"message":"10.0.3.7"}]"#,
         r#"{"ts":1769868131,"cut":"10.0.3.7"#,
     ] {

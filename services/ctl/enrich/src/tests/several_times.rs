@@ -25,8 +25,8 @@ const UNKNOWN: &str = r#"2026-01-31T14:07:11Z relay: 2026-01-31T14:02:11Z denied
 {"timestamp":"2026-01-31T15:02:11.410+0000","full_log":"Jan 31 14:02:11 db sshd[7]: Invalid user a from 10.0.3.7"}"#;
 
 /// Returns the names that were added to `log`, in the notation of a text log.
-fn names(layout: Layout, log: &str) -> String {
-    let output = Run::new(layout).text(log);
+pub(super) fn names_in(mut run: Run, log: &str) -> String {
+    let output = run.text(log);
     let Ok(object) = serde_json::from_str::<serde_json::Value>(&output) else {
         let names = output.rsplit('=').next().unwrap_or_default();
         return names.trim_end_matches(']').replace("shop/", "");
@@ -43,6 +43,10 @@ fn names(layout: Layout, log: &str) -> String {
     Vec::from_iter(names).join("|")
 }
 
+fn names(layout: Layout, log: &str) -> String {
+    names_in(Run::new(layout), log)
+}
+
 /// Promise: a known format names the pod of the event's time, and not that of the delivery.
 #[test]
 fn a_known_format_uses_the_time_of_its_event() {
@@ -55,7 +59,7 @@ fn a_known_format_uses_the_time_of_its_event() {
 /// certain if the times agree, or if the user names the field (the controls).
 #[test]
 fn disagreeing_times_name_every_pod() {
-    let table = "Reported,Host,Occurred\n2026-01-31 14:07:11,10.0.3.7,2026-01-31 14:02:11";
+    let table = "Reported,Host,Occurred\n2026-01-31 14:07:11Z,10.0.3.7,2026-01-31 14:02:11Z";
     for log in UNKNOWN.lines().chain([table]) {
         assert_eq!(names(Layout::default(), log), "web?|new?", "{log}");
     }
