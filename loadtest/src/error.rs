@@ -12,8 +12,9 @@ pub enum Error {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// The scenario is invalid or incomplete.
-    #[error("{scenario}: {reason}")]
+    /// The scenario is invalid or incomplete. The reason may quote a long value, so it is
+    /// truncated.
+    #[error("{scenario}: {reason:.1000}")]
     Scenario {
         /// The scenario's file path, or its name if it is built in.
         scenario: String,

@@ -178,7 +178,15 @@ impl Scenario {
 
     fn parse_with(text: &str, check: Check) -> Result<Self, String> {
         let table = text.parse::<Table>().map_err(|error| {
-            format!("{error}A value with a unit needs quotes, as in seconds = \"5m\" or surge = \"25%\".")
+            // The error's own text repeats the whole line, however long that is.
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            let index = before.filter(|byte| *byte == b'\n').count();
+            format!(
+                "line {} ({:.80}): {:.300}. A value with a unit needs quotes, as in seconds = \"5m\" or surge = \"25%\".",
+                index + 1,
+                text.lines().nth(index).unwrap_or_default(),
+                error.message()
+            )
         })?;
         let scenario = Self::from_table(table)?;
         check(&scenario)?;

@@ -142,3 +142,22 @@ fn an_endless_file_is_refused() {
             .contains("1 MiB")
     );
 }
+
+/// Promise: an error names its line, and does not repeat a long line or value.
+#[test]
+fn errors_are_short() {
+    let long = "x".repeat(500_000);
+    for (line, words) in [
+        (format!("seconds = {long}"), "line 2"),
+        (format!("seconds = '{long}'"), "seconds is"),
+        (format!("{long} = 1"), "unknown field"),
+    ] {
+        let reason = Scenario::parse(&format!("kind = 'churn'\n{line}")).expect_err("invalid");
+        let scenario = "big.toml".to_owned();
+        let message = crate::Error::Scenario { scenario, reason }.to_string();
+        assert!(
+            message.len() < 2_000 && message.contains(words),
+            "{message:.2000}"
+        );
+    }
+}

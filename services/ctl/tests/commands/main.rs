@@ -310,6 +310,11 @@ fn a_plan_that_is_refused_is_status_1() {
         words.contains("line 2") && words.contains("service_cird"),
         "{words}"
     );
+    let vswitch = "[[pod_vswitches]]\nname = 'pods'\nzone = 'a'\ncidr = '10.2.0.0/24'\n";
+    let too_many = text(&check(&vswitch.repeat(5_000)).stderr);
+    assert!(too_many.contains("5000 entries (at most 64)"), "{too_many}");
+    let long_key = check(&format!("{} = 1", "k".repeat(500_000)));
+    assert!(long_key.stderr.len() < 2_000);
     let gone = run(&[&endpoint], &["plan", "check", "no-such-file.toml"]);
     assert!(text(&gone.stderr).contains("no-such-file.toml cannot be read"));
 }

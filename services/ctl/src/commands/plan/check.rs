@@ -38,6 +38,9 @@ A sample plan file. Only the vSwitches are required; deploy/plan.example.toml sh
 
 No server is needed. The exit status is 1 if a finding has the severity "refused", and 0 if there are only warnings."#;
 
+/// The maximum length of the reason why a plan is invalid. The reason may quote a long value.
+const REASON_CHARS_MAX: usize = 500;
+
 /// Check a planned cluster's CIDRs, IP families, zones and node pools before you create it
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -65,6 +68,12 @@ impl Check {
             }
         };
         let request = plan.to_wire();
+        // Check the plan's limits first. A plan beyond them may not fit into a request, and the
+        // server would then refuse only its size. Every plan within them fits.
+        if let Err(refusal) = berth_planning::instance_types(&request) {
+            let reason = format!("{:.REASON_CHARS_MAX$}", refusal.to_string());
+            return Err(Error::NoPlan { path, reason });
+        }
         let served = session.client().validate_plan(request.clone()).await;
         let response = or_compute_locally(served, || {
             berth_planning::validate(&request, &berth_planning::catalogue_limits)
@@ -79,5 +88,6 @@ fn reason(text: &str, error: &toml::de::Error) -> String {
     let before = text.bytes().take(start).filter(|byte| *byte == b'\n');
     let line = before.count();
     let unseen = invisible_character_hint(text.lines().nth(line).unwrap_or_default());
-    format!("line {}: {}{unseen}", line + 1, error.message())
+    let message = error.message();
+    format!("line {}: {message:.REASON_CHARS_MAX$}{unseen}", line + 1)
 }
