@@ -206,6 +206,18 @@ async fn watch(
 }
 
 fn report_failure(sentence: &str) -> ExitCode {
-    note(&format!("berthctl: {sentence}"));
+    note(&format!("berthctl: {}", abridged(sentence)));
     ExitCode::from(EXIT_REFUSED)
+}
+
+/// Removes the middle of a very long error message, which quotes a long line of some input. The
+/// start names the cause, and the end says what to do.
+fn abridged(sentence: &str) -> String {
+    const END_BYTES: usize = 4_000;
+    if sentence.len() <= 2 * END_BYTES {
+        return sentence.to_owned();
+    }
+    let start = &sentence[..sentence.floor_char_boundary(END_BYTES)];
+    let end = &sentence[sentence.ceil_char_boundary(sentence.len() - END_BYTES)..];
+    format!("{start} … {end}")
 }

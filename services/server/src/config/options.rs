@@ -239,9 +239,14 @@ impl Options {
             let start = error.span().map_or(0, |span| span.start);
             let line = text.get(..start).unwrap_or_default().matches('\n').count();
             let unseen = invisible_character_hint(text.lines().nth(line).unwrap_or_default());
+            // The error's own text repeats the whole line, however long that is.
+            let mut reason = error.to_string();
+            if reason.len() > 4_000 {
+                reason = format!("line {}: {:.500}", line + 1, error.message());
+            }
             Error::File {
                 path: path.into(),
-                reason: format!("{}{unseen}", error.to_string().trim_end()),
+                reason: format!("{}{unseen}", reason.trim_end()),
             }
         })
     }
