@@ -150,31 +150,14 @@ fn query(request: TraceRequest) -> Decoded<TraceQuery> {
     })
 }
 
-/// Parses a reference to a Service: "NAMESPACE/svc/NAME", "svc/NAMESPACE/NAME", or its cluster DNS
-/// name. Returns `None` if the text has none of these forms.
+/// Parses a reference to a Service. Returns `None` if the text is not such a reference.
 fn service(text: &str) -> Option<Decoded<Target>> {
-    let text = text.to_ascii_lowercase();
-    let is_kind = |word: &str| ["svc", "service", "services"].contains(&word);
-    let (namespace, service) = match Vec::from_iter(text.split('/'))[..] {
-        [namespace, kind, service] | [kind, namespace, service] if is_kind(kind) => {
-            (namespace, service)
-        }
-        [host]
-            if host.starts_with(|letter: char| letter.is_ascii_alphabetic())
-                && !host.contains(':') =>
-        {
-            match Vec::from_iter(host.split('.'))[..] {
-                [service, namespace] | [service, namespace, "svc", ..] => (namespace, service),
-                _ => return None,
-            }
-        }
-        _ => return None,
-    };
-    let namespace = name("to", namespace, Namespace::new);
+    let (namespace, service) = berth_conventions::input::parse_service(text)?;
+    let namespace = name("to", &namespace, Namespace::new);
     Some(namespace.and_then(|namespace| {
         Ok(Target::Service((
             namespace,
-            name("to", service, PodName::new)?,
+            name("to", &service, PodName::new)?,
         )))
     }))
 }
