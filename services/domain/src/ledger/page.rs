@@ -25,8 +25,8 @@ pub enum Selection {
     /// The allocations of the pods with this name, oldest first. If the cluster is `None`, all
     /// clusters match.
     Pod(Option<ClusterName>, Namespace, PodName),
-    /// The allocations of one namespace, ordered by address. If the cluster is `None`, all clusters
-    /// match.
+    /// The allocations of one namespace in any letter case, ordered by address. If the cluster is
+    /// `None`, all clusters match.
     Namespace(Option<ClusterName>, Namespace),
 }
 
@@ -74,7 +74,8 @@ impl Ledger {
                 rows.retain(|row| {
                     row.generation >= from
                         && row.pod.name == *pod
-                        && is_in(row, cluster.as_ref(), namespace)
+                        && row.pod.namespace == *namespace
+                        && is_in_cluster(row, cluster.as_ref())
                 });
                 rows.sort_by_key(|row| row.generation);
                 page_of(rows.into_iter().cloned(), limit)
@@ -92,7 +93,7 @@ impl Ledger {
         let mut rows = self
             .search_namespace_allocations(namespace.as_str(), next_address(after))
             // Skip the target of a live migration, which shares its address with the running pod.
-            .filter(|row| !row.is_standby && is_in(row, cluster, namespace));
+            .filter(|row| !row.is_standby && is_in_cluster(row, cluster));
         let allocations = Vec::from_iter(rows.by_ref().take(limit).cloned());
         let last = rows.next().and(allocations.last());
         let next = last
@@ -155,8 +156,8 @@ fn next_generation(after: Option<Cursor>) -> Generation {
     }
 }
 
-fn is_in(row: &Allocation, cluster: Option<&ClusterName>, namespace: &Namespace) -> bool {
-    row.pod.namespace == *namespace && cluster.is_none_or(|cluster| row.key.cluster == *cluster)
+fn is_in_cluster(row: &Allocation, cluster: Option<&ClusterName>) -> bool {
+    cluster.is_none_or(|cluster| row.key.cluster == *cluster)
 }
 
 fn page_of(rows: impl Iterator<Item = Arc<Allocation>>, limit: usize) -> Page {

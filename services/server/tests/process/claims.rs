@@ -471,3 +471,45 @@ async fn in_another_zone() {
     assert_eq!((shown.vswitch.as_str(), shown.node.as_str()), ("far", "n2"));
     assert_eq!(shown.addresses, [given.addresses[0].address.clone()]);
 }
+
+/// Promise: lists and the history find a namespace in any letter case. Control: another namespace
+/// finds nothing.
+#[tokio::test]
+async fn a_namespace_is_found_in_any_letter_case() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let mut admin = berthd.admin().await;
+    world(&mut admin, "10.0.3.0/24").await;
+    let request = v1::CreateClaimRequest {
+        namespace: "Billing".into(),
+        ..claim("db-0", &[], "keep")
+    };
+    admin.create_claim(request).await.expect("a claim");
+    let mut request = add("web-0");
+    request.pod.get_or_insert_default().namespace = "Billing".into();
+    let allocated = berthd.allocator().await.allocate(request).await;
+    allocated.expect("an address");
+    for (namespace, count) in [("Billing", 1), ("billing", 1), ("shop", 0)] {
+        let claims = admin.list_claims(v1::ListClaimsRequest {
+            namespace: namespace.into(),
+            ..Default::default()
+        });
+        assert_eq!(claims.await.expect("a list").get_ref().claims.len(), count);
+        let pods = admin.list_allocations(v1::ListAllocationsRequest {
+            namespace: namespace.into(),
+            ..Default::default()
+        });
+        assert_eq!(
+            pods.await.expect("a list").get_ref().allocations.len(),
+            count
+        );
+        let events = admin.list_history(v1::ListHistoryRequest {
+            namespace: namespace.into(),
+            ..Default::default()
+        });
+        assert_eq!(
+            events.await.expect("a list").get_ref().groups.len(),
+            2 * count
+        );
+    }
+}

@@ -37,13 +37,14 @@ pub struct List {
 
 impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        if self.orphaned {
+            let namespace = self.namespace.unwrap_or_default();
+            return Ok(Box::new(super::prune::orphans(session, namespace).await?));
+        }
         let namespace = self
             .namespace
             .or_else(|| session.listing().namespace())
             .unwrap_or_default();
-        if self.orphaned {
-            return Ok(Box::new(super::prune::orphans(session, namespace).await?));
-        }
         let within = self.expiring.map(|within| within.as_millis().max(1));
         let ending_within_ms = within.map_or(0, |ms| ms.try_into().unwrap_or(u64::MAX));
         let request = v1::ListClaimsRequest {

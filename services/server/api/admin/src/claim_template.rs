@@ -181,7 +181,7 @@ pub(super) async fn list(
         let fits = |row: &&Arc<ClaimTemplate>| {
             namespace
                 .as_ref()
-                .is_none_or(|name| row.name.namespace == *name)
+                .is_none_or(|name| view::is_same_namespace(&row.name.namespace, name))
         };
         let rows = ledger
             .claim_templates()

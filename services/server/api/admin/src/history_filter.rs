@@ -1,6 +1,7 @@
 //! Filters for history queries, beyond the subject, the period and the search words.
 
 use super::history_holders::Holders;
+use super::view::is_same_namespace;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{Namespace, VSwitchId, VSwitchName};
 use berth_domain::row::Change;
@@ -64,11 +65,11 @@ pub(super) struct Selection {
 
 impl Selection {
     pub fn of(request: &v1::ListHistoryRequest) -> Decoded<Self> {
-        let namespace = request.namespace.trim().to_lowercase();
+        let namespace = request.namespace.trim();
         let holders = request.holders.as_ref().map(Holders::of).transpose()?;
         Ok(Self {
             holders: holders.map(Arc::new),
-            namespace: optional_name("namespace", &namespace, Namespace::new)?,
+            namespace: optional_name("namespace", namespace, Namespace::new)?,
             by: Some(request.by.trim().to_owned()).filter(|by| !by.is_empty()),
             hides_bookkeeping: request.hide_bookkeeping,
         })
@@ -104,7 +105,8 @@ impl Selection {
             group
                 .changes
                 .iter()
-                .any(|change| namespace_of(change) == Some(namespace))
+                .filter_map(namespace_of)
+                .any(|changed| is_same_namespace(changed, namespace))
         };
         let is_by = |by: &str| {
             let mut names = tags::caller_names(group).chain([group.principal.as_str()]);

@@ -24,6 +24,7 @@ pub(super) use pool::{eni, enis, jobs, pool_named, pools};
 pub(super) use vswitch::{is_auto_assigned, reservation, vswitch_named, vswitches};
 
 use berth_domain::Ledger;
+use berth_domain::id::Namespace;
 
 /// One page of a list: its rows, the token for the next page (empty on the last page), and the
 /// ledger revision at which it was read.
@@ -60,3 +61,9 @@ pub(super) fn page<R, T>(
 /// The maximum number of rows examined for one page, including those that do not match the filter.
 /// It limits the time spent on the raft thread.
 const EXAMINED_MAX: usize = 4_096;
+
+/// Compares two namespaces for a search, ignoring letter case. A runtime other than Kubernetes may
+/// send a name with capitals.
+pub(crate) fn is_same_namespace(left: &Namespace, right: &Namespace) -> bool {
+    left.as_bytes().eq_ignore_ascii_case(right.as_bytes())
+}

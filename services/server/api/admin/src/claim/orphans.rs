@@ -34,7 +34,12 @@ pub(super) async fn list(
     }
     let page = blocking(move || {
         let workloads = Workloads::new(&ledger, &facts, now_wall_ms());
-        let rows = view::claims_after(&ledger, namespace.as_ref(), after);
+        // Compare the namespace exactly, because `berthctl claim prune` deletes these claims.
+        let rows = view::claims_after(&ledger, namespace.as_ref(), after).filter(|row| {
+            namespace
+                .as_ref()
+                .is_none_or(|name| row.name.namespace == *name)
+        });
         let orphan = |row: &Claim| {
             Some(v1::Claim {
                 orphaned_by: workloads.orphaned_by(row)?,

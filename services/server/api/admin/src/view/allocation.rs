@@ -35,7 +35,7 @@ pub(crate) fn allocations(
             && filter
                 .namespace
                 .as_ref()
-                .is_none_or(|namespace| row.pod.namespace == *namespace)
+                .is_none_or(|namespace| super::is_same_namespace(&row.pod.namespace, namespace))
             && filter.pod.as_ref().is_none_or(|pod| row.pod.name == *pod)
     };
     let Page {

@@ -63,7 +63,7 @@ pub(crate) fn claims(
 }
 
 /// Returns the claims whose ID is greater than `after`, in order of ID. If a namespace is given,
-/// only its claims are read.
+/// only its claims are read, ignoring the letter case of its name.
 pub(crate) fn claims_after<'a>(
     ledger: &'a Ledger,
     namespace: Option<&'a Namespace>,
@@ -73,8 +73,7 @@ pub(crate) fn claims_after<'a>(
     let Some(namespace) = namespace else {
         return Box::new(ledger.claims_from(from));
     };
-    let rows = ledger.search_namespace_claims(namespace.as_str(), from);
-    Box::new(rows.filter(move |row| row.name.namespace == *namespace))
+    Box::new(ledger.search_namespace_claims(namespace.as_str(), from))
 }
 
 /// Returns the ledger time left until the claim's release policy deletes it, or `None` if no such
