@@ -8,6 +8,7 @@ pub mod map;
 mod networks;
 pub mod quotas;
 pub mod search;
+mod silence;
 pub mod warnings;
 
 use berth_domain::Ledger;

@@ -4,6 +4,7 @@
 use super::SubnetUsage;
 use super::forecast::current_usage;
 use super::quotas::Limit;
+use super::silence::describe_silence;
 use crate::claims;
 use crate::finding::{Finding, Subject, with_acknowledgements};
 use berth_client::Certificates;
@@ -11,7 +12,6 @@ use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, MemberId};
 use berth_domain::row::{Allocation, VSwitch};
-use berth_domain::version::{ClusterVersion, VersionRange};
 use berth_proto::v1;
 use berth_raft::status::Status;
 use berthd_facts::{Facts, Lookup};
@@ -57,7 +57,12 @@ pub async fn list(
     blocking(move || {
         let name = member_name(&ledger, status.member);
         let mut all = findings_of_this_server(&backend, &certificates, &name);
-        all.extend(members(&ledger, &status, backend.reads.versions()));
+        all.extend(members(
+            &ledger,
+            &status,
+            backend.reads.versions(),
+            backend.reads.facts(),
+        ));
         all.extend(stale_backups(&backend, &ledger, &status));
         all.extend(stuck_disks(&backend, &ledger, &status));
         all.extend(clock_step(&ledger));
@@ -268,7 +273,12 @@ fn full_disk(leader: &str, free_bytes: u64) -> Finding {
     Finding::new(Reason::DiskLow, Subject::named("Member", leader), message)
 }
 
-fn members(ledger: &Ledger, status: &Status, versions: &Versions) -> impl Iterator<Item = Finding> {
+fn members(
+    ledger: &Ledger,
+    status: &Status,
+    versions: &Versions,
+    facts: &Facts,
+) -> impl Iterator<Item = Finding> {
     status
         .members
         .iter()
@@ -277,7 +287,7 @@ fn members(ledger: &Ledger, status: &Status, versions: &Versions) -> impl Iterat
             let (reason, message) = match status.commit.saturating_sub(progress.matched) {
                 _ if !progress.recent_active => (
                     Reason::MemberSilent,
-                    describe_silence(ledger.version(), versions.supported_by(MemberId(progress.member))),
+                    describe_silence(ledger.version(), versions.supported_by(MemberId(progress.member)), &facts.cordoned_nodes()),
                 ),
                 behind @ BEHIND_ENTRIES.. => (
                     Reason::MemberBehind,
@@ -289,26 +299,6 @@ fn members(ledger: &Ledger, status: &Status, versions: &Versions) -> impl Iterat
                 message,
             ))
         })
-}
-
-/// Explains what to do about a server that does not respond. `supported` is the range of cluster
-/// versions that the server last reported.
-///
-/// A server that was rolled back to an older release can exit before it reports its range. So even
-/// if `supported` shows no problem, the advice mentions a rollback as a possible cause.
-fn describe_silence(current: ClusterVersion, supported: Option<VersionRange>) -> String {
-    let release = env!("CARGO_PKG_VERSION");
-    match supported.filter(|range| !range.contains(current)) {
-        Some(range) => format!(
-            "this server cannot read the data, because its release supports cluster version {range} and the cluster is at {current}; \
-             keep its data, and run release {release} on it. After a rollback, apply the newer release again"
-        ),
-        None => format!(
-            "this server is not responding to the leader; start it, and read its log if it stops again. If it was rolled back to a \
-             release that cannot read cluster version {current}, keep its data and run release {release} on it. Only if its machine \
-             or disk is lost for good, see `berthctl member replace --help`"
-        ),
-    }
 }
 
 fn subnets(ledger: &Ledger) -> Vec<Finding> {
@@ -436,26 +426,4 @@ fn leak(row: &Allocation) -> Finding {
          `berthctl allocation release {address}`"
     );
     Finding::new(Reason::AddressLeaked, Subject::holder(row), message).with_detail(address)
-}
-
-#[cfg(test)]
-mod tests {
-    use berth_domain::version::{V10, V11};
-    use berthd_replica::versions::range;
-
-    use super::describe_silence;
-
-    /// Promise: a server that cannot read the data gets the advice to upgrade, not to be replaced.
-    /// Control: replacing is still named for a server that can read them.
-    #[test]
-    fn a_server_of_an_older_release_is_not_replaced() {
-        let too_old = describe_silence(V11, Some(range(1, 10)));
-        assert!(too_old.contains("cannot read the data"), "{too_old}");
-        assert!(!too_old.contains("replace"), "{too_old}");
-        for supported in [Some(range(1, 10)), None] {
-            let silent = describe_silence(V10, supported);
-            assert!(silent.contains("rolled back"), "{silent}");
-            assert!(silent.contains("member replace"), "{silent}");
-        }
-    }
 }

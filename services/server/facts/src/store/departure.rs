@@ -17,6 +17,22 @@ pub enum Departure {
 }
 
 impl Facts {
+    /// Returns the names of the cordoned Nodes, in order. Stale Kubernetes state is used too.
+    pub fn cordoned_nodes(&self) -> Vec<String> {
+        let state = self.state();
+        let lists = state
+            .real_clusters()
+            .filter_map(|(_, known)| known.current.as_ref());
+        let nodes = lists.flat_map(|list| list.nodes.values());
+        let mut names = Vec::from_iter(
+            nodes
+                .filter(|node| node.cordoned)
+                .map(|node| node.name.clone()),
+        );
+        names.sort();
+        names
+    }
+
     /// Returns how `node` is being removed, or `None` if there is no sign of a deliberate removal.
     /// Stale Kubernetes state is used too, so that a restart of the operator does not change the
     /// answer.
