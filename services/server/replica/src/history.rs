@@ -5,6 +5,7 @@
 //! thread encodes and stores them. Any thread can query them through a [`Reader`], whose results
 //! are complete up to the requested revision.
 
+mod address_events;
 mod corrections;
 mod feeder;
 mod fetcher;

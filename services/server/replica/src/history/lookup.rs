@@ -5,7 +5,7 @@ use super::reader::{Query, Reader, Subject, decode, unreadable};
 use super::{posting, tags};
 use crate::failure::Failure;
 use berth_domain::event::EventGroup;
-use berth_domain::id::{NodeId, NodeName, Revision};
+use berth_domain::id::{NodeId, NodeName};
 use berth_domain::row::Change;
 use berth_store::history::{self, HistoryReader, Order, Record};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,11 @@ impl Reader {
 
     /// Returns the last revision that was stored without the index key `marker`. The result never
     /// changes while the server runs, so it is kept in `cache`.
-    fn last_without(&self, marker: &[u8], cache: &OnceLock<u64>) -> Result<u64, Failure> {
+    pub(super) fn last_without(
+        &self,
+        marker: &[u8],
+        cache: &OnceLock<u64>,
+    ) -> Result<u64, Failure> {
         if let Some(known) = cache.get() {
             return Ok(*known);
         }
@@ -44,44 +48,9 @@ impl Reader {
     ) -> Result<(Vec<Record>, bool), Failure> {
         match subject {
             Subject::Tagged(keys) => self.find_tagged(keys, bounds),
-            Subject::AddressAndReservation(at) => self.find_with_reservations(*at, bounds),
+            Subject::AddressAndReservation(at) => self.find_address_events(*at, bounds),
             _ => find(&self.store, subject, &bounds),
         }
-    }
-
-    /// Finds the records about an address. Also finds the records of changes to any reserved range
-    /// that contains the address.
-    fn find_with_reservations(
-        &self,
-        address: IpAddr,
-        mut bounds: history::Query,
-    ) -> Result<(Vec<Record>, bool), Failure> {
-        let through = self.store.through().revision;
-        bounds.last_revision = bounds.last_revision.min(through);
-        let timeline = self.timeline(Revision(through), None)?;
-        let revisions = timeline.map(|all| all.vswitches.reservation_revisions(address));
-        let (mut records, mut more) = find_by_keys(&self.store, address_keys(address), &bounds)?;
-        let rank = |revision: u64| match bounds.order {
-            Order::OldestFirst => revision,
-            Order::NewestFirst => u64::MAX - revision,
-        };
-        // If more records of the address follow, end the page at the last record that was read.
-        // Reservation changes beyond that record belong to a later page.
-        let end = records.last().filter(|_| more).map(|last| last.revision);
-        let mut revisions = revisions.unwrap_or_default();
-        revisions.retain(|revision| {
-            (bounds.first_revision..=bounds.last_revision).contains(revision)
-                && end.is_none_or(|end| rank(*revision) < rank(end))
-        });
-        revisions.sort_unstable_by_key(|revision| rank(*revision));
-        for revision in revisions.into_iter().take(bounds.limit + 1) {
-            records.extend(self.store.record(revision).map_err(unreadable)?);
-        }
-        records.sort_by_key(|record| rank(record.revision));
-        records.dedup_by_key(|record| record.revision);
-        more |= records.len() > bounds.limit;
-        records.truncate(bounds.limit);
-        Ok((records, more))
     }
 
     /// Finds the records that have any of these index keys. Earlier releases did not write such
@@ -238,7 +207,7 @@ pub(super) fn find_first(
 
 /// Returns a page of the records that have any of these index keys, without duplicates, and whether
 /// more records follow.
-fn find_by_keys(
+pub(super) fn find_by_keys(
     store: &HistoryReader,
     keys: impl Iterator<Item = Vec<u8>>,
     bounds: &history::Query,

@@ -10,6 +10,7 @@ use berth_domain::id::{
 use berth_domain::row::{AddressState, Change, Claim};
 use berth_store::history::KEY_BYTES_MAX;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 const MISLEADING_NAME: &[u8] = b"W";
@@ -17,6 +18,9 @@ const MISLEADING_NAME: &[u8] = b"W";
 /// by namespace, workload and vSwitch. Releases up to 0.7.0 did not index events that way, and did
 /// not write this marker.
 pub(super) const TAGGED: &[u8] = b"T";
+/// A marker like [`TAGGED`], which shows that the event also has the keys of [`mentions`]. Releases
+/// up to 0.9.0 did not write those keys.
+pub(super) const HAS_MENTIONS: &[u8] = b"A";
 pub(super) const CLOCK_STEP: &[u8] = b"J";
 
 /// A parsed index key of a stored event. A scan that reads every record uses these keys to decide
@@ -62,6 +66,8 @@ impl<'a> Key<'a> {
 pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
     let mut keys = tags::of_group(group);
     keys.push(TAGGED.to_vec());
+    keys.push(HAS_MENTIONS.to_vec());
+    keys.extend(mentions(group).into_iter().map(mention));
     if is_clock_step(group) {
         keys.push(CLOCK_STEP.to_vec());
     }
@@ -179,6 +185,42 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
     keys.sort_unstable();
     keys.dedup();
     keys
+}
+
+/// Returns the addresses whose claim or pod an event changes, although their state stays the same.
+/// For example, the deletion of a running pod's IPClaim changes only the claim's row.
+pub(super) fn mentions(group: &EventGroup) -> Vec<IpAddr> {
+    let mut addresses = Vec::new();
+    for change in &group.changes {
+        match change {
+            Change::Claim { before, after, .. } => {
+                for row in before.iter().chain(after) {
+                    addresses.extend(&row.addresses);
+                    addresses.extend(row.next.iter().flat_map(|next| &next.addresses));
+                }
+            }
+            // The target of a live migration shares an address without changing its state.
+            Change::Allocation { before, after, .. } if before.is_none() || after.is_none() => {
+                addresses.extend(before.iter().chain(after).flat_map(|row| &row.addresses));
+            }
+            Change::Earmark { address, .. } if group.cause != "forget" => addresses.push(*address),
+            _ => {}
+        }
+    }
+    if !addresses.is_empty() {
+        let changed = BTreeSet::from_iter(group.changes.iter().filter_map(|change| match change {
+            Change::Address { address, .. } => Some(*address),
+            _ => None,
+        }));
+        addresses.retain(|address| !changed.contains(address));
+    }
+    addresses
+}
+
+/// Returns the index key of the events that mention an address (see [`mentions`]). It differs from
+/// the address's own key, because the lookups of holders want only changes of state.
+pub(super) fn mention(at: IpAddr) -> Vec<u8> {
+    [HAS_MENTIONS, &address(at.to_canonical())].concat()
 }
 
 pub(super) fn is_clock_step(group: &EventGroup) -> bool {
@@ -314,7 +356,7 @@ pub(super) fn pod(namespace: &Namespace, name: &PodName) -> Vec<u8> {
     text_key(b'p', &[namespace.as_str(), name.as_str()])
 }
 
-fn claim(name: &ClaimName) -> Vec<u8> {
+pub(super) fn claim(name: &ClaimName) -> Vec<u8> {
     text_key(
         b'c',
         &[

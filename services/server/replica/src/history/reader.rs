@@ -26,7 +26,8 @@ pub enum Subject {
     All,
     /// The events that concern one address.
     Address(IpAddr),
-    /// The events that concern one address, plus changes to the reservation that covers it.
+    /// The events that concern one address, plus changes to its claim and to the reservation that
+    /// covers it.
     AddressAndReservation(IpAddr),
     /// The events of all pods that have had this namespace and name.
     Pod {
@@ -87,6 +88,7 @@ pub struct Reader {
     pub(super) clocks: Arc<Mutex<Clocks>>,
     pub(super) last_untagged: Arc<OnceLock<u64>>,
     pub(super) last_without_filter_tags: Arc<OnceLock<u64>>,
+    pub(super) last_without_mentions: Arc<OnceLock<u64>>,
     pub(super) timeline: Arc<Mutex<Timeline>>,
     pub(super) removed_nodes: Arc<Mutex<BTreeMap<NodeId, NodeName>>>,
     /// If set, replaces the store as the source of running hashes.
@@ -145,6 +147,7 @@ impl Reader {
             clocks: Arc::default(),
             last_untagged: Arc::default(),
             last_without_filter_tags: Arc::default(),
+            last_without_mentions: Arc::default(),
             timeline: Arc::default(),
             removed_nodes: Arc::default(),
             #[cfg(feature = "planted")]

@@ -1,5 +1,6 @@
 //! The history's thread over a real store, fed with what a real ledger did.
 
+mod address_events;
 mod holdings;
 mod random;
 mod reservations;
