@@ -6270,6 +6270,7 @@ pub struct Allocation {
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// An empty `cluster` means "default".
+/// To ask about a Service, set `pod` to "svc/NAME".
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainPodRequest {
     #[prost(string, tag = "1")]
@@ -6349,7 +6350,7 @@ pub struct ListHistoryRequest {
     /// Leaves out events that only keep the books: warm addresses, cloud jobs, sessions, and the end of tombstones and cooling.
     #[prost(bool, tag = "243")]
     pub hide_bookkeeping: bool,
-    /// With `address`: also the events that made, changed or ended its reservation. A page may be empty although more follow.
+    /// With `address`: also the events that made, changed or ended its reservation, or changed only its claim. A page may be empty although more follow.
     #[prost(bool, tag = "244")]
     pub with_reservations: bool,
     /// Gives one summary, with the cause "import", in place of the events of an ImportRows call. A search by subject, namespace, words or
@@ -6505,6 +6506,10 @@ pub struct WhoHasResponse {
     pub clock_gaps: ::prost::alloc::vec::Vec<HistoryGap>,
     #[prost(message, repeated, tag = "881")]
     pub possible_holders: ::prost::alloc::vec::Vec<Holding>,
+    /// Why no pod gets the address, such as "Service shop/web has it". Set if the audit found it in use without an allocation.
+    #[prost(string, tag = "882")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
+    pub withheld_reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchHistoryRequest {

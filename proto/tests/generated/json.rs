@@ -46,7 +46,7 @@ const NULL_IF_EMPTY: &[(&str, &str)] = &[
         "ipv4_cidr ipv6_cidr ipv4_gateway ipv6_gateway cloud_id",
     ),
     ("WaitingNode", "command"),
-    ("WhoHasResponse", "vswitch claim host"),
+    ("WhoHasResponse", "vswitch claim host withheld_reason"),
 ];
 
 /// (the field, the name that it is printed under)

@@ -205,6 +205,12 @@ impl Audit {
         is_only_user && has_cooled && self.withheld.pause(address, now_ms)
     }
 
+    /// Returns why `addresses` are withheld from pods, such as "Service shop/web has it". Returns
+    /// `None` if the audit knows no user of any of them.
+    pub fn withheld_reason(&self, addresses: &[IpAddr]) -> Option<String> {
+        self.withheld.reason(addresses)
+    }
+
     /// Runs one round of the audit, and should be called once per second. A round compares these
     /// addresses with the ledger:
     ///

@@ -8,7 +8,7 @@ use crate::dispatch::{Dispatcher, PROPOSE_TIMEOUT_MS, TakenBack};
 use crate::reads::Reads;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, Withhold};
-use berth_domain::id::{NetworkName, NodeId, NodeName, Principal, Revision};
+use berth_domain::id::{NetworkName, NodeId, NodeName, Principal, Reason, Revision};
 use berth_domain::row::{AddressState, NO_NODE};
 use berth_domain::version::V7;
 use berthd_facts::audit::{Audit, Finding, Gap, Kind, PodKey, Sighting};
@@ -29,6 +29,8 @@ const ROUND_EVERY: Duration = Duration::from_secs(1);
 /// The longest time that a session renewal waits for an audit round, if the agent marked its
 /// address scan as urgent. It must stay well below the agent's renewal timeout of five seconds.
 const URGENT_WITHIN: Duration = Duration::from_secs(2);
+/// The longest time that a question about a withheld address waits for a running audit round.
+const REASON_WITHIN: Duration = Duration::from_millis(500);
 /// The maximum number of stored `host-local` lease lists (one per node and network). It keeps a
 /// client from exhausting memory by inventing names.
 const LEASE_LISTS_MAX: usize = 20_000;
@@ -301,12 +303,20 @@ impl Auditor {
         {
             return Ok(());
         }
-        self.propose(Command::Withhold(Withhold {
+        let reason = self.withheld_reason(&addresses).await;
+        let command = Command::Withhold(Withhold {
             addresses,
             returned_by: node,
             returned_at: at,
-        }))
-        .await
+        });
+        self.propose(command, reason).await
+    }
+
+    /// Returns why the audit withholds `addresses` now. Returns `None` if it knows no user of them,
+    /// if this replica is not the leader, or if an audit round takes too long.
+    pub async fn withheld_reason(&self, addresses: &[IpAddr]) -> Option<String> {
+        let term = timeout(REASON_WITHIN, self.lock()).await.ok()?;
+        term.audit.withheld_reason(addresses)
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, Shared> {
@@ -384,7 +394,11 @@ impl Auditor {
         let (verdict, term) = comparing.await.ok()?;
         self.state().lent = verdict.lent;
         for command in verdict.commands {
-            if let Err(failure) = self.propose(command).await {
+            let reason = match &command {
+                Command::Withhold(withhold) => term.audit.withheld_reason(&withhold.addresses),
+                _ => None,
+            };
+            if let Err(failure) = self.propose(command, reason).await {
                 tracing::debug!(%failure, "the audit's result is not stored yet; the next round repeats it");
                 return None;
             }
@@ -413,14 +427,16 @@ impl Auditor {
         self.reads.facts().update_audit(audit);
     }
 
-    async fn propose(&self, command: Command) -> Result<(), Failure> {
+    /// Proposes one of the audit's commands. The history records `reason` with the event.
+    async fn propose(&self, command: Command, reason: Option<String>) -> Result<(), Failure> {
         // The name is a short constant, so it is always valid.
         let principal = Principal::new("berthd/audit").expect("plain");
+        let mut proposal = proposal(&principal, None, None, command);
+        let reason = reason.unwrap_or_default();
+        let shortened = &reason[..reason.floor_char_boundary(Reason::LIMIT)];
+        proposal.reason = Reason::new(shortened).unwrap_or(proposal.reason);
         self.dispatcher
-            .propose(
-                proposal(&principal, None, None, command),
-                PROPOSE_TIMEOUT_MS,
-            )
+            .propose(proposal, PROPOSE_TIMEOUT_MS)
             .await?
             .result?;
         Ok(())

@@ -356,3 +356,93 @@ async fn the_age_covers_the_operator() {
     let has_no_source = async { while node.next().await.age_ms != Some(u64::MAX) {} };
     timeout(PATIENCE, has_no_source).await.expect("in time");
 }
+
+/// Promise: `whohas` and the history name the Service for which an address is withheld, and `whohas`
+/// still does so for the past. Controls: each address has its own Service, and a free one has none.
+#[tokio::test]
+async fn a_withheld_address_names_its_service() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let mut admin = berthd.admin().await;
+    let office = v1::CreateVSwitchRequest {
+        outside: Some(v1::Outside {
+            announce: "link".into(),
+            ..Default::default()
+        }),
+        ..vswitch("office", "10.0.4.0/24")
+    };
+    admin.create_v_switch(office).await.expect("a vSwitch");
+    let balancers = [("shop", "10.0.4.140"), ("blog", "10.0.4.141")];
+    let facts = balancers.map(|(name, address)| {
+        Report::Service(v1::ServiceFact {
+            external_ips: vec![address.into()],
+            ..service(name)
+        })
+    });
+    let _source = list(&berthd, "main", true, facts.into()).await;
+    let who_has = async |address: &str, at_wall_ms| {
+        let request = v1::WhoHasRequest {
+            address: address.into(),
+            at_wall_ms,
+            ..Default::default()
+        };
+        let answer = berthd.admin().await.who_has(request).await;
+        answer.expect("an answer").into_inner()
+    };
+    for (name, address) in balancers {
+        eventually("the address is withheld", async || {
+            who_has(address, 0).await.state() == v1::AddressState::Foreign
+        })
+        .await;
+        let reason = format!("Service web/{name} has it");
+        let now = who_has(address, 0).await;
+        assert_eq!(now.withheld_reason, reason);
+        assert_eq!(
+            who_has(address, now.since_wall_ms).await.withheld_reason,
+            reason
+        );
+        let request = v1::ListHistoryRequest {
+            subject: Some(v1::list_history_request::Subject::Address(address.into())),
+            ..Default::default()
+        };
+        let history = admin.list_history(request).await.expect("a history");
+        assert_eq!(history.get_ref().groups[0].reason, reason);
+    }
+    assert_eq!(who_has("10.0.4.142", 0).await.withheld_reason, "");
+}
+
+/// Promise: `explain` lists a Service's backends. Control: an unknown Service is refused.
+#[tokio::test]
+async fn a_service_is_explained() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let mut backends = slice("shop", 2);
+    backends.endpoints[1].ready = false;
+    let facts = vec![
+        Report::Service(service("shop")),
+        Report::EndpointSlice(backends),
+    ];
+    let _source = list(&berthd, "main", true, facts).await;
+    let mut admin = berthd.admin().await;
+    let request = |name: &str| v1::ExplainPodRequest {
+        cluster: "main".into(),
+        namespace: "web".into(),
+        pod: format!("svc/{name}"),
+        stale: false,
+    };
+    let explained = admin.explain_pod(request("shop")).await.expect("explained");
+    let text = explained.get_ref().findings.join("\n");
+    for part in [
+        "10.96.0.7",
+        "Ready backends: 1 of 2",
+        "10.88.0.1",
+        "is not ready",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+    let unknown = admin.explain_pod(request("blog")).await;
+    assert_eq!(
+        refusal(&unknown.expect_err("refused")).code(),
+        RefusalCode::NotFound
+    );
+}

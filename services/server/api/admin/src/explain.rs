@@ -1,6 +1,8 @@
 //! Handles `berthctl explain`: collects everything that is known about one pod, and explains what
 //! it is waiting for.
 
+mod service;
+
 use super::{AdminService, holdings, view};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimId, ClaimName, ClusterName, Namespace, PodName, SessionEpoch};
@@ -32,6 +34,9 @@ pub(super) async fn pod(
     mut request: v1::ExplainPodRequest,
 ) -> Result<v1::ExplainPodResponse, Failure> {
     request.cluster = decode::cluster_or_default(&request.cluster).to_owned();
+    if let Some(name) = request.pod.strip_prefix("svc/") {
+        return service::explain(service, &request, name).await;
+    }
     let named = name("pod", &request.pod, PodName::new)?;
     if named.as_str().is_empty() {
         return Err(decode::invalid("pod", "is empty").into());

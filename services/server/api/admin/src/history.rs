@@ -264,6 +264,7 @@ pub(super) async fn state(
         Some(AddressState::Answered { by, .. }) => by.to_string(),
         _ => String::new(),
     };
+    let withheld_reason = then.withheld_reason.clone();
     let since_wall_ms = then.since_wall_ms;
     let since_revision = then.since_revision.0;
     let revision = then.revision.0;
@@ -316,6 +317,7 @@ pub(super) async fn state(
         since_revision,
         revision,
         host,
+        withheld_reason,
         last_holding,
         reservation: vswitch
             .reservation_of(address)

@@ -16,6 +16,9 @@ pub(super) async fn answer(
     if request.at_wall_ms == 0 && answer.state() == v1::AddressState::Free {
         add_waiting_claim(service, &mut answer).await?;
     }
+    if request.at_wall_ms == 0 {
+        add_current_user(service, &mut answer).await;
+    }
     // The address may be a source address that many pods share, because it belongs to a node or an
     // egress claim. If so, list those pods. A node's address is either outside all subnets, or has
     // the state excluded or foreign.
@@ -49,4 +52,16 @@ async fn add_waiting_claim(
         answer.claim = claim.to_string();
     }
     Ok(())
+}
+
+/// Replaces the recorded reason for withholding an address with what the audit knows now. The user
+/// may have changed since, and releases up to 0.9.0 recorded no reason. A warm address is included,
+/// because it is not marked as foreign until its node's agent has returned it.
+async fn add_current_user(service: &AdminService, answer: &mut v1::WhoHasResponse) {
+    if [v1::AddressState::Foreign, v1::AddressState::Idle].contains(&answer.state())
+        && let Ok(address) = answer.address.parse()
+        && let Some(reason) = service.backend.auditor.withheld_reason(&[address]).await
+    {
+        answer.withheld_reason = reason;
+    }
 }

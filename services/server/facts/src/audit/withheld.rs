@@ -21,6 +21,10 @@ use std::sync::Arc;
 /// the import first frees the blocked address, and then assigns it.
 const IMPORT_MS: u64 = 5_000;
 
+/// Once a round has this many `Withhold` commands, further Services share one. The leader proposes
+/// the commands in turn, so many of them would delay the protection of the last addresses.
+const COMMANDS_MAX: usize = 32;
+
 /// Tracks the addresses that are withheld from pods because they are in use without an allocation.
 #[derive(Debug, Default)]
 pub(super) struct Withheld {
@@ -60,7 +64,9 @@ pub(super) enum User {
 pub(super) struct Round<'a> {
     ledger: &'a Ledger,
     now_ms: u64,
-    withhold: BTreeMap<VSwitchId, Vec<IpAddr>>,
+    /// The addresses of each `Withhold` command. A Service gets a command of its own, so that the
+    /// history can name it.
+    withhold: BTreeMap<(VSwitchId, Option<Arc<ServiceKey>>), Vec<IpAddr>>,
     free: BTreeMap<VSwitchId, Vec<IpAddr>>,
     lent: BTreeSet<IpAddr>,
     /// Counts how many addresses each namespace has blocked through annotations or Services. It is
@@ -145,6 +151,21 @@ impl Withheld {
         self.entries.get(&address)?.user.as_ref()
     }
 
+    /// Returns why `addresses` are withheld, or `None` if none of them has a known user.
+    pub(crate) fn reason(&self, addresses: &[IpAddr]) -> Option<String> {
+        let users = addresses.iter().filter_map(|address| self.user(*address));
+        let mut reasons = users.map(|user| match user {
+            User::Service(key) => format!("Service {}/{} has it", key.namespace, key.name),
+            User::Reported(source) => format!("{source} uses it without an allocation"),
+        });
+        let first = reasons.next()?;
+        Some(if reasons.all(|reason| reason == first) {
+            first
+        } else {
+            "a pod, host or Service uses it without an allocation".to_owned()
+        })
+    }
+
     pub(crate) fn take_inherited(&mut self) -> BTreeSet<IpAddr> {
         std::mem::take(&mut self.inherited)
     }
@@ -219,6 +240,10 @@ impl Withheld {
             },
             paused_until_ms: 0,
         });
+        let service = match &user {
+            User::Service(key) if round.withhold.len() < COMMANDS_MAX => Some(Arc::clone(key)),
+            _ => None,
+        };
         entry.user = Some(user);
         entry.vswitch = vswitch.id;
         let version = round.ledger.version();
@@ -226,9 +251,11 @@ impl Withheld {
             Some(AddressState::Foreign) => return false,
             _ if round.now_ms < entry.paused_until_ms => {}
             Some(AddressState::Lent { .. }) => round.lent.extend([address]),
-            _ if version >= V7 || is_free && version >= V3 => {
-                round.withhold.entry(vswitch.id).or_default().push(address)
-            }
+            _ if version >= V7 || is_free && version >= V3 => round
+                .withhold
+                .entry((vswitch.id, service))
+                .or_default()
+                .push(address),
             _ => {}
         }
         true
@@ -361,7 +388,7 @@ impl<'a> Round<'a> {
 
     pub fn into_outcome(self, compared: usize) -> RoundOutcome {
         let mut commands = Vec::new();
-        for (&vswitch, addresses) in &self.withhold {
+        for (&(vswitch, _), addresses) in &self.withhold {
             commands.extend(addresses.chunks(ADDRESSES_MAX).map(|part| {
                 if self.ledger.version() >= V7 {
                     Command::Withhold(Withhold {

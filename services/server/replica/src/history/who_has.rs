@@ -23,6 +23,8 @@ pub struct WhoHas {
     pub since_wall_ms: u64,
     /// The revision at which the address entered this state, or 0 if it had never changed.
     pub since_revision: Revision,
+    /// The recorded reason why the audit withheld the address. Empty in any other state.
+    pub withheld_reason: String,
     /// The revision up to which the history was complete when this answer was computed.
     pub revision: Revision,
 }
@@ -69,6 +71,9 @@ impl WhoHas {
         }
         if !matches!(answer.state, Some(AddressState::Bound { .. })) {
             answer.allocation = None;
+        }
+        if group.cause == "withhold" {
+            answer.withheld_reason = group.reason.to_string();
         }
         answer
     }
