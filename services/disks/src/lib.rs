@@ -5,6 +5,7 @@
 //! accesses files.
 
 mod backup_contents;
+pub mod backup_frames;
 mod choose;
 mod disk;
 pub mod folder;

@@ -7,7 +7,6 @@
 mod contents;
 pub mod copy;
 mod error;
-mod frame;
 mod maker;
 mod outline;
 mod reader;

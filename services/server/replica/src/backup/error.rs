@@ -16,35 +16,9 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// An IO error occurred while reading the file.
-    #[error("cannot read the backup file")]
-    Read(#[source] io::Error),
-    /// The file does not start with the magic bytes of a Berth backup.
-    #[error(
-        "the file is not a Berth backup; use a scheduled backup, or a file made by `berthctl snapshot save`"
-    )]
-    NotABackup,
-    /// The file ends before the backup is complete.
-    #[error(
-        "the backup is truncated at byte {at}: it was not saved or copied completely; use another copy"
-    )]
-    Truncated {
-        /// The byte offset of the first piece that could not be read completely.
-        at: u64,
-    },
-    /// A frame (one checksummed record of the file) is corrupt or out of order.
-    #[error("the backup is damaged at byte {at}: {what}; use another copy")]
-    Damaged {
-        /// The byte offset at which the damaged frame begins.
-        at: u64,
-        /// A description of the damage.
-        what: &'static str,
-    },
-    /// The digest at the end of the file does not match the file's content.
-    #[error(
-        "the backup is damaged: its contents do not match its final checksum; use another copy"
-    )]
-    Digest,
+    /// The file is not a backup, or is truncated or damaged.
+    #[error(transparent)]
+    File(#[from] berth_disks::backup_frames::Error),
     /// A frame has a valid checksum, but this version of the program cannot decode its payload.
     #[error(
         "this version of berthd cannot parse the backup's record at byte {at} (use the version that made the backup, or another backup)"

@@ -1,10 +1,10 @@
 //! Produces a backup while the replica keeps running. The backup holds a frozen copy of the ledger,
 //! followed by the history up to that ledger's revision.
 
-use super::frame::{FrameWriter, Kind};
 use crate::codec::{SnapshotChunks, decode_group, encode_clusters};
 use crate::failure::Failure;
 use crate::history::{Query, Reader, Walk};
+use berth_disks::backup_frames::{FrameWriter, Kind};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Revision};
 use berth_proto::log::v1;

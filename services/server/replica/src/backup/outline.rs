@@ -1,9 +1,9 @@
 //! Reads a backup's header and a summary of its ledger, without building the ledger or
 //! reading the history.
 
-use super::frame::FrameReader;
 use super::{Error, LedgerPart};
 use crate::codec::decode_chunk;
+use berth_disks::backup_frames::FrameReader;
 use berth_domain::ledger::Record;
 use berth_domain::row::Cluster;
 use berth_proto::log::v1;
@@ -27,7 +27,7 @@ impl LedgerPart {
     /// Fails if the collected part of the file is damaged or truncated.
     pub fn outline(&self) -> Result<Outline, Error> {
         let mut reading = FrameReader::new(self.bytes())?;
-        let first = reading.next()?;
+        let first = reading.next_frame()?;
         let mut outline = Outline {
             header: v1::BackupHeader::decode(&first.payload[..])
                 .map_err(|error| Error::frame(first.at, error))?,
@@ -35,7 +35,7 @@ impl LedgerPart {
             claims: 0,
         };
         while reading.position() < self.ledger_end() {
-            let frame = reading.next()?;
+            let frame = reading.next_frame()?;
             let at = frame.at;
             let records =
                 decode_chunk(&frame.payload).map_err(|source| Error::Frame { at, source })?;

@@ -2,12 +2,12 @@
 //! consistency rules that the ledger violates. If the history is complete from the first revision,
 //! replaying it must also reproduce the ledger.
 
-use super::frame::{Frame, FrameReader, Kind};
 use super::trim::has_history;
 use super::{Contents, Error};
 use crate::codec::decode_group;
 use crate::history::Walk;
 use crate::machine::ledger_from_chunks;
+use berth_disks::backup_frames::{self, Frame, FrameReader, Kind};
 use berth_domain::Ledger;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName, Revision};
@@ -63,7 +63,7 @@ pub fn read<E: From<Error>>(
     watch: &dyn Fn(u64),
     take: &mut dyn FnMut(History) -> Result<(), E>,
 ) -> Result<Backup, E> {
-    let mut reading = open(path)?;
+    let mut reading = FrameReader::new(open(path)?).map_err(Error::from)?;
     let (header, ledger, with_facts, mut next) = read_header_and_ledger(&mut reading)?;
     let mut checking = HistoryCheck::new(&header)?;
     loop {
@@ -76,10 +76,9 @@ pub fn read<E: From<Error>>(
             Kind::Header | Kind::Ledger => return Err(out_of_order(&next).into()),
         }
         watch(next.at);
-        next = reading.next()?;
+        next = reading.next_frame().map_err(Error::from)?;
     }
-    let bytes = check_end_frame(&next)?;
-    reading.end()?;
+    let bytes = reading.finish(&next).map_err(Error::from)?;
     let (groups, replayed) = checking.ended(&header, &ledger)?;
     Ok(Backup {
         violations: invariant::describe_all(&ledger),
@@ -100,24 +99,15 @@ pub fn read<E: From<Error>>(
 /// # Errors
 /// Fails if the file cannot be read or is damaged.
 pub fn verify_checksums(path: &Path) -> Result<bool, Error> {
-    let mut reading = open(path)?;
-    let mut has_history = false;
-    loop {
-        let frame = reading.next()?;
-        has_history |= frame.kind == Kind::History;
-        if frame.kind == Kind::End {
-            check_end_frame(&frame)?;
-            return reading.end().map(|()| has_history);
-        }
-    }
+    Ok(backup_frames::verify_checksums(open(path)?)?.has_history)
 }
 
-fn open(path: &Path) -> Result<FrameReader<BufReader<File>>, Error> {
+fn open(path: &Path) -> Result<BufReader<File>, Error> {
     let file = File::open(path).map_err(|source| Error::Open {
         path: path.into(),
         source,
     })?;
-    FrameReader::new(BufReader::with_capacity(1 << 20, file))
+    Ok(BufReader::with_capacity(1 << 20, file))
 }
 
 type Beginning = (v1::BackupHeader, Ledger, BTreeSet<ClusterName>, Frame);
@@ -125,14 +115,14 @@ type Beginning = (v1::BackupHeader, Ledger, BTreeSet<ClusterName>, Frame);
 /// Reads the backup's header and ledger, and checks that they match. Also returns the first frame
 /// after the ledger.
 fn read_header_and_ledger(reading: &mut FrameReader<BufReader<File>>) -> Result<Beginning, Error> {
-    let first = reading.next()?;
+    let first = reading.next_frame()?;
     if first.kind != Kind::Header {
         return Err(out_of_order(&first));
     }
     let header = v1::BackupHeader::decode(&first.payload[..])
         .map_err(|error| Error::frame(first.at, error))?;
     let mut following = None;
-    let chunks = std::iter::from_fn(|| match reading.next() {
+    let chunks = std::iter::from_fn(|| match reading.next_frame() {
         Ok(frame) if frame.kind == Kind::Ledger => Some(frame.payload),
         other => {
             following = Some(other);
@@ -144,7 +134,7 @@ fn read_header_and_ledger(reading: &mut FrameReader<BufReader<File>>) -> Result<
     // incomplete, and the frame error is the real cause.
     let behind = match following {
         Some(behind) => behind?,
-        None => reading.next()?,
+        None => reading.next_frame()?,
     };
     let (ledger, with_facts) = ledger?;
     let of_header = (&header.cluster_id[..], header.revision, &header.chain[..]);
@@ -162,25 +152,10 @@ fn read_header_and_ledger(reading: &mut FrameReader<BufReader<File>>) -> Result<
 }
 
 fn out_of_order(frame: &Frame) -> Error {
-    Error::Damaged {
+    Error::File(backup_frames::Error::Damaged {
         at: frame.at,
         what: "the record is out of order",
-    }
-}
-
-/// Checks that the digest and counts in the final frame match the rest of the file. Returns the
-/// file's size.
-fn check_end_frame(end: &Frame) -> Result<u64, Error> {
-    let recorded =
-        v1::BackupEnd::decode(&end.payload[..]).map_err(|error| Error::frame(end.at, error))?;
-    let fits = recorded.digest[..] == end.digest_before[..]
-        && recorded.frames == end.frames_before
-        && recorded.bytes == end.at;
-    if fits {
-        Ok(end.at + super::frame::encode(Kind::End, &end.payload).len() as u64)
-    } else {
-        Err(Error::Digest)
-    }
+    })
 }
 
 /// Verifies a backup's history page by page while it is being read.

@@ -2,7 +2,7 @@
 //! history too.
 
 use super::Error;
-use super::frame::{FrameReader, FrameWriter, HEAD_BYTES, Kind, MAGIC};
+use berth_disks::backup_frames::{FrameReader, FrameWriter, HEAD_BYTES, Kind, MAGIC};
 use berth_proto::log::v1;
 use prost::Message;
 
@@ -54,7 +54,7 @@ impl LedgerPart {
     /// Fails if the collected part of the file is damaged or truncated.
     pub fn without_history(&self) -> Result<Option<Vec<u8>>, Error> {
         let mut reading = FrameReader::new(&self.bytes[..])?;
-        let first = reading.next()?;
+        let first = reading.next_frame()?;
         let mut header = v1::BackupHeader::decode(&first.payload[..])
             .map_err(|error| Error::frame(first.at, error))?;
         if !has_history(&header) {
@@ -64,7 +64,7 @@ impl LedgerPart {
         let mut writing = FrameWriter::new(true);
         writing.frame(Kind::Header, &header.encode_to_vec());
         while reading.position() < self.ledger_end() {
-            writing.frame(Kind::Ledger, &reading.next()?.payload);
+            writing.frame(Kind::Ledger, &reading.next_frame()?.payload);
         }
         if self
             .next_head()
@@ -73,7 +73,7 @@ impl LedgerPart {
         {
             // No valid frame header follows the ledger, so the ledger may be incomplete. Try to
             // read the next frame, which reports the damage.
-            reading.next()?;
+            reading.next_frame()?;
         }
         writing.end();
         Ok(Some(writing.waiting))

@@ -1,25 +1,58 @@
 //! Reads and writes the frames that a backup file consists of. Each frame has a kind, a length, a
 //! checksum and a payload. `berth/log/v1/backup.proto` defines the payloads.
 
-use super::Error;
 use berth_proto::log::v1;
 use prost::Message;
 use std::io::{self, Read};
 
 /// The first bytes of a backup file in the original, uncompressed format.
-pub(crate) const MAGIC: &[u8; 8] = b"BERTHBK1";
+pub const MAGIC: &[u8; 8] = b"BERTHBK1";
 /// The first bytes of a backup file that may have compressed frames or no history. Releases up to
 /// 0.7.0 cannot read this format.
-pub(crate) const COMPACT_MAGIC: &[u8; 8] = b"BERTHBK2";
+const COMPACT_MAGIC: &[u8; 8] = b"BERTHBK2";
 /// The flag that is set in a frame's kind byte if its payload is compressed.
 const COMPRESSED: u8 = 128;
 
 /// The largest accepted frame payload. Real frames are far smaller, so a larger length means that
 /// the file is damaged.
-pub(crate) const PAYLOAD_BYTES_MAX: usize = 16 << 20;
+const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
 /// The size of a frame's header: 1 byte for the kind, 4 for the length and 4 for the checksum.
-pub(super) const HEAD_BYTES: usize = 9;
+pub const HEAD_BYTES: usize = 9;
+
+/// The reason why the frames of a file cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// An IO error occurred while reading the file.
+    #[error("cannot read the backup file")]
+    Read(#[source] io::Error),
+    /// The file does not start with the magic bytes of a Berth backup.
+    #[error(
+        "the file is not a Berth backup; use a scheduled backup, or a file made by `berthctl snapshot save`"
+    )]
+    NotABackup,
+    /// The file ends before the backup is complete.
+    #[error(
+        "the backup is truncated at byte {at}: it was not saved or copied completely; use another copy"
+    )]
+    Truncated {
+        /// The byte offset of the first piece that could not be read completely.
+        at: u64,
+    },
+    /// A frame (one checksummed record of the file) is corrupt or out of order.
+    #[error("the backup is damaged at byte {at}: {what}; use another copy")]
+    Damaged {
+        /// The byte offset at which the damaged frame begins.
+        at: u64,
+        /// A description of the damage.
+        what: &'static str,
+    },
+    /// The digest at the end of the file does not match the file's content.
+    #[error(
+        "the backup is damaged: its contents do not match its final checksum; use another copy"
+    )]
+    Digest,
+}
 
 /// The type of a backup frame's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,7 +153,7 @@ impl Kind {
         }
     }
 
-    pub(super) fn from_number(number: u8) -> Option<Self> {
+    pub fn from_number(number: u8) -> Option<Self> {
         [Self::Header, Self::Ledger, Self::History, Self::End]
             .into_iter()
             .find(|kind| kind.number() == number & !COMPRESSED)
@@ -128,7 +161,7 @@ impl Kind {
 }
 
 /// Encodes an uncompressed frame with the given kind and payload.
-pub fn encode(kind: Kind, payload: &[u8]) -> Vec<u8> {
+fn encode(kind: Kind, payload: &[u8]) -> Vec<u8> {
     encode_as(kind.number(), payload)
 }
 
@@ -176,7 +209,7 @@ impl<R: Read> FrameReader<R> {
 
     /// Reads and verifies the next frame. Reaching the end of the file is an error, because the
     /// caller must stop at the `End` frame.
-    pub fn next(&mut self) -> Result<Frame, Error> {
+    pub fn next_frame(&mut self) -> Result<Frame, Error> {
         let at = self.bytes;
         let frames_before = self.frames;
         let digest_before = *self.hasher.finalize().as_bytes();
@@ -213,11 +246,19 @@ impl<R: Read> FrameReader<R> {
         self.bytes
     }
 
-    /// Checks that the file has no more data after the frames read so far.
-    pub fn end(mut self) -> Result<(), Error> {
+    /// Checks the file's last frame, `end`, against everything before it, and that no data follow.
+    /// Returns the file's size.
+    pub fn finish(mut self, end: &Frame) -> Result<u64, Error> {
+        let recorded = v1::BackupEnd::decode(&end.payload[..]).map_err(|_| Error::Digest)?;
+        let fits = recorded.digest[..] == end.digest_before[..]
+            && recorded.frames == end.frames_before
+            && recorded.bytes == end.at;
+        if !fits {
+            return Err(Error::Digest);
+        }
         let at = self.bytes;
         match self.input.read(&mut [0]) {
-            Ok(0) => Ok(()),
+            Ok(0) => Ok(at),
             Ok(_) => Err(Error::Damaged {
                 at,
                 what: "unexpected data after the end of the backup",
@@ -241,6 +282,43 @@ impl<R: Read> FrameReader<R> {
     }
 }
 
+/// A backup file whose checksums are correct.
+#[derive(Debug)]
+pub struct Intact {
+    pub header: v1::BackupHeader,
+    /// True if the file has at least one page of history.
+    pub has_history: bool,
+    /// The file's size.
+    pub bytes: u64,
+}
+
+/// Verifies all checksums of a backup, without decoding its ledger or its history. This shows that
+/// the file is complete, and is exactly what the server wrote.
+///
+/// # Errors
+/// Fails if the input cannot be read, is not a backup, or is damaged.
+pub fn verify_checksums(input: impl Read) -> Result<Intact, Error> {
+    let mut reading = FrameReader::new(input)?;
+    let first = reading.next_frame()?;
+    let header = v1::BackupHeader::decode(&first.payload[..]).ok();
+    let header = header
+        .filter(|_| first.kind == Kind::Header)
+        .ok_or(Error::NotABackup)?;
+    let mut has_history = false;
+    loop {
+        let frame = reading.next_frame()?;
+        has_history |= frame.kind == Kind::History;
+        if frame.kind == Kind::End {
+            let bytes = reading.finish(&frame)?;
+            return Ok(Intact {
+                header,
+                has_history,
+                bytes,
+            });
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -260,7 +338,7 @@ mod tests {
             let end = file.len().min(at + noise.len());
             file.splice(at..end, noise);
             let Ok(mut reading) = FrameReader::new(&file[..]) else { return Ok(()) };
-            while let Ok(frame) = reading.next() {
+            while let Ok(frame) = reading.next_frame() {
                 prop_assert!(frames.contains(&(frame.kind, &frame.payload)));
             }
         }
