@@ -1,17 +1,32 @@
-//! Prints to stdout and stderr without panicking if the pipe is closed, for example by `| head` or
-//! a restart of journald. The standard `println!` macros panic in that case.
+//! Prints to stdout and stderr. Text that could control a terminal is escaped here, so that no
+//! caller has to remember it.
+//!
+//! A closed pipe, for example after `| head` or a restart of journald, is not an error. The
+//! standard `println!` macros panic in that case.
 
-use std::io::{self, ErrorKind, Write};
+pub mod escape;
 
-/// Prints `text` to stdout, adds a final newline if needed, and flushes. Returns false if the pipe
-/// is closed, in which case the caller can stop printing.
+use std::io::{self, ErrorKind, IsTerminal, Write};
+
+/// Escapes `text`, prints it to stdout, adds a final newline if needed, and flushes. Returns false
+/// if the pipe is closed, in which case the caller can stop printing.
 pub fn print(text: &str) -> io::Result<bool> {
-    print_to(&mut io::stdout().lock(), text)
+    print_to(&mut io::stdout().lock(), &escape::lines(text))
 }
 
-/// Prints one line to stderr, and ignores any write error.
+/// Prints CSV like [`print()`], but escapes it only for a terminal. CSV has no escape sequences, so
+/// a program that reads it could not restore the original text.
+pub fn print_csv(text: &str) -> io::Result<bool> {
+    if io::stdout().is_terminal() {
+        print(text)
+    } else {
+        print_to(&mut io::stdout().lock(), text)
+    }
+}
+
+/// Escapes a message, prints it to stderr, and ignores any write error.
 pub fn note(line: &str) {
-    let _ = print_to(&mut io::stderr().lock(), line);
+    let _ = print_to(&mut io::stderr().lock(), &escape::lines(line));
 }
 
 fn print_to(output: &mut dyn Write, text: &str) -> io::Result<bool> {

@@ -210,7 +210,7 @@ pub enum Noun {
     #[command(subcommand)]
     Raft(raft::Command),
     /// Manage backup files: save one, inspect it, or start a new cluster from it
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "backup")]
     Snapshot(snapshot::Command),
     /// Restore the newest scheduled backup, on Kubernetes; replaces the servers' data
     Restore(rebuild::restore::Restore),

@@ -36,11 +36,10 @@ use crate::commands::{Arguments, Noun};
 use crate::commands::{completion, context};
 use crate::kubernetes::{plugin, server_pod, stranded};
 use crate::typed::CommandArguments;
-use berth_conventions::output::note;
 use berthctl_common::error::Error;
 use berthctl_common::output::listing::Listing;
 use berthctl_common::output::pager;
-use berthctl_common::output::{Document, Format, note_left_out};
+use berthctl_common::output::{Document, Format, note_left_out, note_sentence};
 use berthctl_common::session::Session;
 use berthctl_common::time::zone;
 use clap::{ArgMatches, FromArgMatches};
@@ -206,7 +205,7 @@ async fn watch(
 }
 
 fn report_failure(sentence: &str) -> ExitCode {
-    note(&format!("berthctl: {}", abridged(sentence)));
+    note_sentence(&abridged(sentence));
     ExitCode::from(EXIT_REFUSED)
 }
 

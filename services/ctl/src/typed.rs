@@ -375,11 +375,7 @@ fn shown(argument: &Argument, value: &str) -> String {
     if !value.is_empty() && value.chars().all(is_bare) {
         format!("{}{value}", argument.label)
     } else {
-        format!(
-            "{}'{}'",
-            argument.label,
-            value.replace(char::is_control, "?")
-        )
+        format!("{}'{value}'", argument.label)
     }
 }
 

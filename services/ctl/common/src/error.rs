@@ -57,6 +57,9 @@ pub enum Error {
     /// The download of a backup ended prematurely or failed verification.
     #[error("the backup was interrupted ({0}), and nothing was saved; try again")]
     CutOff(String),
+    /// A backup file is incomplete or damaged.
+    #[error(transparent)]
+    Backup(#[from] berth_disks::backup_frames::Error),
     /// A streamed response ended before it was complete.
     #[error("the server's response was interrupted ({0}); try again")]
     CutShort(String),

@@ -5,10 +5,11 @@ pub mod listing;
 pub mod pager;
 pub mod pieces;
 pub mod progress;
+mod quoting;
 pub mod table;
 pub mod view;
 
-use berth_conventions::output;
+use berth_conventions::output::{self, escape};
 use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::Value;
@@ -69,6 +70,13 @@ pub trait Document: Json {
     fn fixed_columns(&self, _: Format) -> Option<Vec<&'static str>> {
         None
     }
+    /// Rewrites one of the list's rows for people. CSV, `-o name` and filters use the original row.
+    fn reword(&self, _cells: &mut [String]) {}
+    /// Returns true if `text` may put values into sentences, where their line breaks must be
+    /// escaped. A table escapes its own cells, so a plain table can skip that search.
+    fn has_sentences(&self) -> bool {
+        true
+    }
     /// Returns hints that explain why the result may be empty. They are printed to stderr.
     fn hints(&self) -> &[String] {
         &[]
@@ -108,6 +116,20 @@ pub fn render(document: &dyn Document, format: Format) -> Result<String, Error> 
 /// Prints notes about what is missing from a result to stderr.
 pub fn note_left_out(sentences: &[String]) {
     for sentence in sentences {
-        output::note(&format!("berthctl: {sentence}"));
+        note_sentence(sentence);
     }
+}
+
+/// Prints a message to stderr as a single line, after the program's name.
+pub fn note_sentence(sentence: &str) {
+    output::note(&format!("berthctl: {}", escape::line(sentence)));
+}
+
+/// Prints text that was rendered in `format`. Returns false if stdout was closed.
+fn print_rendered(text: &str, format: Format) -> Result<bool, Error> {
+    let printed = match format {
+        Format::Csv => output::print_csv(text),
+        _ => output::print(text),
+    };
+    printed.map_err(Error::Output)
 }

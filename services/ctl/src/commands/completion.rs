@@ -56,6 +56,10 @@ impl Document for Script {
     fn text(&self) -> String {
         self.0.clone()
     }
+
+    fn has_sentences(&self) -> bool {
+        false
+    }
 }
 
 impl Completion {

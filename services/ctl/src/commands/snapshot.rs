@@ -1,5 +1,5 @@
-//! Implements `berthctl snapshot`, which manages backups. The leader creates a backup. Inspecting
-//! and restoring one is delegated to a local `berthd`, which reads the file.
+//! Implements `berthctl snapshot`, which manages backups. The leader creates a backup. berthctl can
+//! verify its checksums, but only a local `berthd` can decode or restore its ledger.
 
 mod inspect;
 mod restore;

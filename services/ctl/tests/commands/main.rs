@@ -1,5 +1,6 @@
 //! Promise: what is typed is what is asked, and the exit status says what became of it.
 
+mod answers;
 mod login;
 mod manners;
 mod preflight;

@@ -138,6 +138,37 @@ impl FakeAdmin for StandIn {
         }))
     }
 
+    /// A running static pod, whose namespace is quoted in a finding and in its claim's description.
+    async fn explain_pod(
+        &self,
+        request: Request<ExplainPodRequest>,
+    ) -> Result<Response<ExplainPodResponse>, Status> {
+        self.note(request.get_ref());
+        let quoted = request.into_inner().namespace;
+        let claim = Claim {
+            name: "default/shop/db-0".into(),
+            description: quoted.clone(),
+            policy: "never".into(),
+            state: "bound".into(),
+            awaits: "the old pod's DEL".into(),
+            failover: Some(Failover {
+                is_automatic: true,
+                explanation: "automatic".into(),
+            }),
+            ..Claim::default()
+        };
+        Ok(Response::new(ExplainPodResponse {
+            findings: vec![
+                format!("vSwitch {quoted} does not exist."),
+                "The address is in use. A replacement pod would wait for the old pod's DEL.".into(),
+            ],
+            outside: vec![format!("Hosts see {quoted}.")],
+            allocations: vec![Allocation::default()],
+            claim: Some(claim),
+            ..Default::default()
+        }))
+    }
+
     /// The stand-in has no claims.
     async fn list_claims(
         &self,

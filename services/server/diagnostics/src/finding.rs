@@ -1,6 +1,7 @@
 //! Defines `Finding`: one problem with one object, as shown by `berthctl check`, Kubernetes events
 //! and metrics.
 
+use berth_conventions::output::escape::is_unsafe;
 use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, FindingId};
@@ -127,10 +128,7 @@ impl Finding {
 /// Escapes characters that could control a terminal, and shortens the text to about `bytes_max`.
 /// The middle is removed rather than the end, because a message ends with the advice.
 fn printable(mut text: String, bytes_max: usize) -> String {
-    // Escape control characters, and the Unicode marks that change the writing direction.
-    let is_unsafe = |letter: char| {
-        letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
+    // A finding also becomes a Kubernetes event, which berthctl does not print.
     if text.contains(is_unsafe) {
         let mut escaped = String::with_capacity(text.len());
         for letter in text.chars() {

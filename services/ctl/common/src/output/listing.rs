@@ -6,11 +6,12 @@ mod sheet;
 
 use std::io::IsTerminal;
 
+use berth_conventions::output::escape;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::Value;
 
 use crate::error::Error;
-use crate::output::{self, Document, Format};
+use crate::output::{self, Document, Format, quoting};
 pub use filter::Filter;
 pub use sheet::Rows;
 use sheet::Sheet;
@@ -44,12 +45,13 @@ pub struct Rendered {
     /// Notes to print to stderr. They tell the user what is missing from `text`, for example the
     /// items beyond `--limit`.
     pub left_out: Vec<String>,
+    format: Format,
 }
 
 impl Rendered {
     /// Prints the text to stdout and the notes to stderr. Returns false if stdout was closed.
     pub fn print(&self) -> Result<bool, Error> {
-        let is_read = berth_conventions::output::print(&self.text).map_err(Error::Output)?;
+        let is_read = output::print_rendered(&self.text, self.format)?;
         if is_read {
             output::note_left_out(&self.left_out);
         }
@@ -138,7 +140,7 @@ impl Listing {
     }
 
     /// Returns NAME if the user passed `--filter namespace=NAME`. The server can then use its
-    /// namespace index instead of listing everything.
+    /// namespace index instead of listing everything. Like the filter, it ignores letter case.
     ///
     /// Returns `None` unless NAME is a plain name. For example, `10` and `yes` are not plain,
     /// because the filter reads them as a number and a boolean. The filter and the index could then
@@ -199,7 +201,11 @@ impl Listing {
             self.text(document, format, &mut left_out)?
         };
         left_out.extend_from_slice(document.hints());
-        Ok(Rendered { text, left_out })
+        Ok(Rendered {
+            text,
+            left_out,
+            format,
+        })
     }
 
     fn text(
@@ -210,7 +216,7 @@ impl Listing {
     ) -> Result<String, Error> {
         let is_whole = self.filters.is_empty() && self.sort_by.is_none() && self.limit.is_none();
         if format == Format::Table && is_whole && !self.no_headers {
-            return Ok(document.text());
+            return quoting::text(document);
         }
         let json = document.json().map_err(Error::Json)?;
         let is_data = format.is_data();
@@ -222,14 +228,18 @@ impl Listing {
             );
         }
         let mut sheet = match (document.listed(), format) {
-            (None, Format::Table | Format::Wide) => return Ok(document.text()),
+            (None, Format::Table | Format::Wide) => return quoting::text(document),
             (None, Format::Name) => {
-                return Ok(json["name"]
-                    .as_str()
-                    .map_or_else(|| document.text(), str::to_owned));
+                return match json["name"].as_str() {
+                    Some(name) => Ok(escape::line(name).into_owned()),
+                    None => quoting::text(document),
+                };
             }
             (rows, _) => self.sheet(rows.unwrap_or_default(), json)?,
         };
+        if matches!(format, Format::Table | Format::Wide) {
+            sheet.rows_mut().for_each(|cells| document.reword(cells));
+        }
         if let Some(columns) = document.table_columns() {
             sheet.columns = columns;
         }
@@ -278,8 +288,10 @@ pub(crate) fn with_left_out(mut json: Value, left_out: &[String]) -> Value {
 }
 
 pub(crate) fn data(json: &Value, format: Format, is_one_of_many: bool) -> Result<String, Error> {
-    let yaml =
-        || serde_saphyr::to_string(json).map_err(|error| Error::with_remedy(error, "use -o json"));
+    let yaml = || {
+        serde_saphyr::to_string(&quoting::Yaml(json))
+            .map_err(|error| Error::with_remedy(error, "use -o json"))
+    };
     Ok(match (format, is_one_of_many) {
         (Format::Yaml, true) => format!("---\n{}", yaml()?),
         (Format::Yaml, false) => yaml()?,

@@ -3,6 +3,8 @@
 use std::io::{IsTerminal, Write};
 use std::process::{Command, Stdio};
 
+use berth_conventions::output::escape;
+
 /// The minimum number of lines for which a pager is used. Shorter output fits on any terminal.
 const LINES_MIN: usize = 24;
 /// The exit status with which a shell reports that a command was not found.
@@ -31,7 +33,7 @@ pub fn show(text: &str) -> bool {
         child
             .stdin
             .take()
-            .map(|mut input| writeln!(input, "{text}")),
+            .map(|mut input| writeln!(input, "{}", escape::lines(text))),
     );
     child
         .wait()

@@ -1,13 +1,13 @@
 //! Prints a long result page by page as it is fetched, so that memory use does not grow with its
 //! length.
 
-use berth_conventions::output::{note, print};
+use berth_conventions::output::note;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::error::Error;
 use crate::output::listing::{Listing, data, with_left_out};
-use crate::output::{Document, Format};
+use crate::output::{Document, Format, print_rendered};
 
 /// The result of a command that has already printed its output. It contains only the remaining
 /// notes for stderr.
@@ -58,14 +58,14 @@ impl Writer {
     /// Prints the items of one `page`, which must already be filtered. `key` is the field that
     /// holds them in the page's JSON. Returns false if stdout was closed.
     pub fn print(&mut self, key: &'static str, page: &dyn Document) -> Result<bool, Error> {
-        print(&self.page(key, page)?).map_err(Error::Output)
+        print_rendered(&self.page(key, page)?, self.format)
     }
 
     /// Prints the fields of `rest` that have not been printed yet, and closes the document. The
     /// JSON output is invalid until this point, so nobody can mistake an interrupted export for a
     /// complete one.
     pub fn finish(self, rest: &dyn Document) -> Result<Printed, Error> {
-        print(&self.end(rest)?).map_err(Error::Output)?;
+        print_rendered(&self.end(rest)?, self.format)?;
         Ok(Printed([&rest.left_out(), rest.hints()].concat()))
     }
 

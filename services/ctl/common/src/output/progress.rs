@@ -4,6 +4,8 @@ use std::fmt::Display;
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
+use berth_conventions::output::escape;
+
 /// Progress is shown only once a query has run for this long.
 const QUIET_FOR: Duration = Duration::from_millis(500);
 /// Moves the cursor to the start of the line, and erases the line.
@@ -27,6 +29,8 @@ impl Progress {
 
     pub fn show(&mut self, text: impl Display) {
         if self.started.elapsed() >= QUIET_FOR && stderr().is_terminal() {
+            let text = text.to_string();
+            let text = escape::line(&text);
             self.is_shown = write!(stderr(), "{ERASE_LINE}berthctl: {text}").is_ok();
         }
     }

@@ -1,5 +1,8 @@
 //! Formats tables without borders, so that they are easy to read and can be processed with `awk`.
 
+use std::borrow::Cow;
+
+use berth_conventions::output::escape;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 
@@ -26,7 +29,7 @@ fn render(header: Option<&[&str]>, rows: &mut dyn Iterator<Item = Vec<String>>) 
     table.load_style(NOTHING);
     let header = header.map(|names| names.iter().map(ToString::to_string).collect());
     for row in header.into_iter().chain(rows) {
-        table.add_row(row.into_iter().map(or_dash));
+        table.add_row(row.into_iter().map(printable));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
@@ -34,13 +37,13 @@ fn render(header: Option<&[&str]>, rows: &mut dyn Iterator<Item = Vec<String>>) 
     table.trim_fmt()
 }
 
-/// Replaces an empty cell with `-`, so that every row has the same number of columns when split at
-/// whitespace.
-fn or_dash(cell: String) -> String {
-    if cell.is_empty() {
-        "-".to_owned()
-    } else {
-        cell
+/// Escapes a cell before it is measured, so that it stays on its line and in its column. An empty
+/// cell becomes `-`, so that every row has the same number of columns when split at whitespace.
+fn printable(cell: String) -> String {
+    match escape::line(&cell) {
+        Cow::Borrowed("") => "-".to_owned(),
+        Cow::Borrowed(_) => cell,
+        Cow::Owned(escaped) => escaped,
     }
 }
 

@@ -45,6 +45,7 @@ pub mod usage;
 pub mod verification;
 pub mod version;
 pub mod vswitch;
+mod wording;
 
 use berth_client::{Client, Error as CallError, PagedRequest};
 use serde::Serialize;
@@ -60,16 +61,28 @@ pub trait Item: Serialize {
     const HEADER: &'static [&'static str];
     /// Returns the item's rows in the table. Most items have exactly one.
     fn rows(&self) -> Vec<Vec<String>>;
+    /// Rewrites one row for people. See [`Document::reword`].
+    fn reword_row(_cells: &mut [String]) {}
     fn in_full(&self) -> String {
-        table::columns(Self::HEADER, self.rows())
+        table::columns(Self::HEADER, reworded_rows(self))
     }
     /// The message to print if a list of these items is empty.
     const NONE: &'static str;
 }
 
+fn reworded_rows<T: Item + ?Sized>(item: &T) -> Vec<Vec<String>> {
+    let mut rows = item.rows();
+    rows.iter_mut().for_each(|cells| T::reword_row(cells));
+    rows
+}
+
 impl<T: Item> Document for T {
     fn text(&self) -> String {
         self.in_full()
+    }
+
+    fn reword(&self, cells: &mut [String]) {
+        T::reword_row(cells);
     }
 
     fn listed(&self) -> Option<Rows> {
@@ -139,8 +152,15 @@ impl<T: Item> Document for List<T> {
             let full: Vec<String> = self.items.iter().map(Item::in_full).collect();
             return full.join("\n\n");
         }
-        let rows = self.listed().unwrap_or_default();
-        table::columns(T::HEADER, rows.items.into_iter().flatten())
+        table::columns(T::HEADER, self.items.iter().flat_map(reworded_rows))
+    }
+
+    fn reword(&self, cells: &mut [String]) {
+        T::reword_row(cells);
+    }
+
+    fn has_sentences(&self) -> bool {
+        self.in_full
     }
 
     fn listed(&self) -> Option<Rows> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use berth_conventions::input::parse_service;
 use berth_proto::v1;
 use clap::Args;
 
@@ -13,12 +14,19 @@ use berthctl_common::output::Document;
 use berthctl_common::output::view::explanation::Explanation;
 use berthctl_common::session::Session;
 
+/// The API takes a Service in place of a pod if the name has this prefix.
+const SERVICE_PREFIX: &str = "svc/";
+
 /// Explain a pod's state: which addresses it has, what it is waiting for, and what to do
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  berthctl allocation explain shop/db-0")]
+#[command(after_help = "Examples:\n  berthctl explain shop/db-0\n  berthctl explain shop/svc/web")]
 pub struct Explain {
-    /// The pod, as NAMESPACE/NAME
+    /// The pod, as NAMESPACE/NAME; or a Service, as NAMESPACE/svc/NAME or by its DNS name
+    #[arg(value_parser = pod_or_service)]
     pod: PodName,
+    /// Also show every field of the pod's allocations and claim
+    #[arg(short, long)]
+    verbose: bool,
     /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME", default_value = "default")]
     cluster: String,
@@ -38,12 +46,27 @@ impl Explain {
             stale: self.freshness.stale,
         };
         let mut answer = session.client().explain_pod(request.clone()).await?;
-        if answer.allocations.is_empty() {
+        if answer.allocations.is_empty() && !request.pod.starts_with(SERVICE_PREFIX) {
             answer
                 .findings
                 .extend(other_cluster_hints(session, request).await);
         }
-        Ok(Box::new(Explanation { pod, answer }))
+        Ok(Box::new(Explanation {
+            pod,
+            answer,
+            is_verbose: self.verbose,
+        }))
+    }
+}
+
+/// Parses a pod's name, or a Service's in any form that `berthctl trace` accepts.
+fn pod_or_service(text: &str) -> Result<PodName, String> {
+    match parse_service(text) {
+        Some((namespace, name)) => Ok(PodName {
+            namespace,
+            name: format!("{SERVICE_PREFIX}{name}"),
+        }),
+        None => text.parse(),
     }
 }
 

@@ -18,8 +18,7 @@ use berthctl_common::session::Session;
 /// Save a backup of the ledger and its history to a file
 ///
 /// The cluster keeps running. The file appears under its name only after it is complete, verified
-/// and flushed to disk. An existing file is never overwritten. `berthctl snapshot inspect` verifies
-/// a backup in full.
+/// and flushed to disk. An existing file is never overwritten.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl snapshot save /var/backups/berth-2026-11-23.snapshot")]
 pub struct Save {

@@ -494,6 +494,7 @@ pub fn history() -> impl Document {
 
 pub fn holder_then() -> impl Document {
     let response = v1::WhoHasResponse {
+        withheld_reason: String::new(),
         clock_gaps: Vec::new(),
         possible_holders: Vec::new(),
         callers: None,
@@ -570,6 +571,7 @@ pub fn explanation() -> impl Document {
         revision: 12,
     };
     Explanation {
+        is_verbose: false,
         pod: word("shop/db-0"),
         answer: response,
     }

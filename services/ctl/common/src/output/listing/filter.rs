@@ -165,6 +165,8 @@ impl Filter {
                 (cell, value),
                 ("yes", "true") | ("true", "yes") | ("no", "false") | ("false", "no")
             )
+            // Tables show the release policy `never` as `keep`.
+            || (cell, value) == ("never", "keep")
     }
 
     fn evaluate_ordering(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {

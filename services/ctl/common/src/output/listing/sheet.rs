@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use berth_conventions::output::escape;
 use serde_json::Value;
 
 use super::filter::{Filter, Key};
@@ -13,7 +14,7 @@ use crate::output::table;
 
 /// The JSON fields that were added to a list in a later release, oldest first. Their columns come
 /// after all others, so that scripts that read CSV columns by position keep working.
-const ADDED_FIELDS: [&str; 7] = [
+const ADDED_FIELDS: [&str; 8] = [
     "last_holding",
     "outside.routers",
     "endpoint.macs",
@@ -21,6 +22,7 @@ const ADDED_FIELDS: [&str; 7] = [
     "beside",
     "egress.spec.except",
     "egress.draining_blocks",
+    "withheld_reason",
 ];
 
 /// The table rows of a list, together with the key under which the list's JSON stores the same
@@ -149,6 +151,10 @@ impl Sheet {
         self.columns = names.len();
     }
 
+    pub fn rows_mut(&mut self) -> impl Iterator<Item = &mut [String]> {
+        self.lines.iter_mut().map(|(_, cells)| cells.as_mut_slice())
+    }
+
     pub fn truncate(&mut self, items: usize) {
         let kept: BTreeSet<usize> = self
             .first_rows()
@@ -182,11 +188,12 @@ impl Sheet {
     pub fn text(self, format: Format, with_header: bool) -> String {
         if format == Format::Name {
             let mut seen = BTreeSet::new();
-            let names: Vec<&str> = self
+            let names: Vec<_> = self
                 .lines
                 .iter()
                 .filter_map(|(_, cells)| Some(cells.first()?.as_str()))
                 .filter(|name| seen.insert(*name))
+                .map(escape::line)
                 .collect();
             return names.join("\n");
         }

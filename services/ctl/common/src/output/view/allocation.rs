@@ -2,7 +2,7 @@
 
 use berth_proto::v1;
 
-use super::{Item, moment, yes_or_no};
+use super::{Item, moment, wording, yes_or_no};
 use crate::output::table;
 
 /// Returns the allocation's pod as "namespace/name". Returns only the name, which may be empty, if
@@ -42,7 +42,7 @@ impl Item for v1::Allocation {
             ("node", self.node.clone()),
             ("vSwitch", self.vswitch.clone()),
             ("ENI", self.eni.clone()),
-            ("claim", self.claim.clone()),
+            ("claim", wording::claim_name(&self.claim)),
             ("cluster", attachment.cluster),
             ("network", attachment.network),
             ("container", attachment.container_id),

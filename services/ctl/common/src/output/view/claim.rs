@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_proto::v1;
 
-use super::Item;
+use super::{Item, wording};
 use crate::output::table;
 
 /// Formats the time until the claim expires in whole seconds, such as "9m 58s". Returns an empty
@@ -19,7 +19,7 @@ fn ends_in(claim: &v1::Claim) -> String {
 
 /// Formats the maximum time until the next pod can take over the claim's addresses, such as "52s at
 /// the latest". Returns an empty string if there is no such wait.
-fn awaits_in(claim: &v1::Claim) -> String {
+pub(super) fn awaits_in(claim: &v1::Claim) -> String {
     let left = { claim.awaits_ms }.map(|ms| Duration::from_secs(ms.div_ceil(1_000)));
     left.map_or_else(String::new, |left| {
         format!("{} at the latest", humantime::format_duration(left))
@@ -50,13 +50,18 @@ impl Item for v1::Claim {
         ]]
     }
 
+    fn reword_row(cells: &mut [String]) {
+        wording::reword_column(Self::HEADER, cells, "NAME", wording::claim_name);
+        wording::reword_column(Self::HEADER, cells, "POLICY", wording::policy);
+    }
+
     fn in_full(&self) -> String {
         let egress = match &self.egress {
             Some(status) => egress_fields(status),
             // An egress claim that was created by an import has an address, but no pod selector
             // yet.
             None if v1::is_egress_claim(&self.name) => {
-                let name = &self.name;
+                let name = wording::claim_name(&self.name);
                 let why = format!(
                     "it selects no pods yet; run `berthctl claim set {name} --pod-labels SELECTOR`"
                 );
@@ -65,13 +70,13 @@ impl Item for v1::Claim {
             None => Vec::new(),
         };
         let own = [
-            ("name", self.name.clone()),
+            ("name", wording::claim_name(&self.name)),
             ("description", self.description.clone()),
             ("addresses", self.addresses.join(", ")),
             ("vSwitch", self.vswitch.clone()),
             ("next addresses", self.next_addresses.join(", ")),
             ("next vSwitch", self.next_vswitch.clone()),
-            ("policy", self.policy.clone()),
+            ("policy", wording::policy(&self.policy)),
             ("state", self.state.clone()),
             ("holder", self.holder.clone()),
             ("node", self.node.clone()),
@@ -113,24 +118,27 @@ fn egress_fields(egress: &v1::EgressStatus) -> Vec<(&'static str, String)> {
     } else {
         ""
     };
-    vec![
+    let selection = vec![
         ("selects", selector.to_owned()),
         ("destinations", spec.destinations.join(", ")),
         ("except", spec.except.join(", ")),
         ("pods", Vec::from_iter(pods).join(", ")),
         ("ports per node", spec.ports_per_node.to_string()),
-        ("ports", ports_by_node(&egress.blocks)),
-        ("draining ports", ports_by_node(&egress.draining_blocks)),
+    ];
+    let ports = ports_by_node("ports", &egress.blocks);
+    let draining = ports_by_node("draining ports", &egress.draining_blocks);
+    let state = vec![
         ("announced by", egress.announcing.join(", ")),
         ("announcers", egress.announcers.join(", ")),
         ("not ready", egress.unready.clone()),
         ("ends", ending.to_owned()),
-    ]
+    ];
+    [selection, ports, draining, state].concat()
 }
 
-/// Formats one line for each node, such as "1024-5055, 9088-11103 on worker-1 (6048 ports)".
-/// Adjacent port ranges of the same node are merged.
-fn ports_by_node(blocks: &[v1::PortBlock]) -> String {
+/// Returns one field named `label` for each node, such as "1024-5055, 9088-11103 on worker-1
+/// (6048 ports)". Adjacent port ranges of the same node are merged.
+fn ports_by_node(label: &'static str, blocks: &[v1::PortBlock]) -> Vec<(&'static str, String)> {
     let lines = v1::ranges_by_node(blocks)
         .into_iter()
         .map(|(node, ranges)| {
@@ -142,7 +150,7 @@ fn ports_by_node(blocks: &[v1::PortBlock]) -> String {
             let total: usize = ranges.into_iter().map(Iterator::count).sum();
             format!("{} on {node} ({total} ports)", texts.join(", "))
         });
-    Vec::from_iter(lines).join("\n")
+    lines.map(|line| (label, line)).collect()
 }
 
 fn in_cloud(claim: &v1::Claim) -> &'static str {

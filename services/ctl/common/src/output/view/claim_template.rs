@@ -2,7 +2,7 @@
 
 use berth_proto::v1;
 
-use super::Item;
+use super::{Item, wording};
 use crate::output::table;
 
 /// Formats how many of the template's slots are in use, such as "2 of 5". Each slot holds the
@@ -15,7 +15,7 @@ fn taken(template: &v1::ClaimTemplate) -> String {
 fn slots(slots: &[v1::Claim]) -> String {
     let rows = slots.iter().map(|slot| {
         vec![
-            slot.name.clone(),
+            wording::claim_name(&slot.name),
             slot.addresses.join(","),
             slot.state.clone(),
             slot.holder_pod.clone(),
@@ -45,20 +45,25 @@ impl Item for v1::ClaimTemplate {
         ]]
     }
 
+    fn reword_row(cells: &mut [String]) {
+        wording::reword_column(Self::HEADER, cells, "NAME", wording::claim_name);
+        wording::reword_column(Self::HEADER, cells, "POLICY", wording::policy);
+    }
+
     fn in_full(&self) -> String {
-        let fields = table::fields(&[
-            ("name", self.name.clone()),
+        let mut fields = vec![
+            ("name", wording::claim_name(&self.name)),
             ("workload", self.workload.clone()),
             ("pod labels", self.pod_labels.clone()),
             ("vSwitch", self.vswitch.clone()),
             ("addresses", self.addresses.join(", ")),
             ("slots taken", taken(self)),
             ("overflow", self.overflow.clone()),
-            ("policy", self.policy.clone()),
+            ("policy", wording::policy(&self.policy)),
             ("security groups", self.security_groups.join(", ")),
-            ("warning", self.warnings.join("\n")),
-            ("revision", self.revision.to_string()),
-        ]);
-        format!("{fields}\n\n{}", slots(&self.slots))
+        ];
+        fields.extend(self.warnings.iter().map(|text| ("warning", text.clone())));
+        fields.push(("revision", self.revision.to_string()));
+        format!("{}\n\n{}", table::fields(&fields), slots(&self.slots))
     }
 }

@@ -3,7 +3,7 @@
 use berth_proto::v1;
 use serde::Serialize;
 
-use super::{holding, moment};
+use super::{holding, moment, wording};
 use crate::output::listing::Rows;
 use crate::output::{Document, table};
 use crate::time::{Moment, zone};
@@ -97,7 +97,11 @@ impl Events {
             (None, "allocation") => !(self.is_brief && has_address),
             (None, _) => true,
         };
-        let shown: Vec<&v1::RowChange> = event.changes.iter().filter(wanted).collect();
+        let mut shown: Vec<&v1::RowChange> = event.changes.iter().filter(wanted).collect();
+        // An event can be in an address's history because it changes only the address's claim.
+        if shown.is_empty() && self.only.is_some() {
+            shown.extend(event.changes.iter().filter(|change| change.kind == "claim"));
+        }
         if shown.is_empty() {
             return event.changes.iter().collect();
         }
@@ -171,6 +175,13 @@ impl Document for Events {
         Some(TABLE_COLUMNS)
     }
 
+    fn reword(&self, cells: &mut [String]) {
+        if let [_, _, _, kind, key, before, after, ..] = cells {
+            [*key, *before, *after] =
+                wording::change_parts(kind, [key.as_str(), before.as_str(), after.as_str()]);
+        }
+    }
+
     fn hints(&self) -> &[String] {
         &self.hints
     }
@@ -193,10 +204,8 @@ impl Document for Events {
         let indent = " ".repeat(widths[0] + COLUMN_GAP);
         for initial in standing {
             let line = |row: &v1::RowChange| {
-                format!(
-                    "{indent}{} {}: {}, {}",
-                    row.kind, row.key, row.after, initial.reason
-                )
+                let [key, _, after] = wording::change(row);
+                format!("{indent}{} {key}: {after}, {}", row.kind, initial.reason)
             };
             lines.extend(initial.changes.iter().map(line));
         }
@@ -247,7 +256,11 @@ impl Document for Followed {
             .flatten();
         table::columns(
             &HEADER[..TABLE_COLUMNS],
-            rows.map(|cells| cells[..TABLE_COLUMNS].to_vec()),
+            rows.map(|mut cells| {
+                cells.truncate(TABLE_COLUMNS);
+                self.reword(&mut cells);
+                cells
+            }),
         )
     }
 
@@ -257,6 +270,10 @@ impl Document for Followed {
 
     fn listed(&self) -> Option<Rows> {
         self.0.listed()
+    }
+
+    fn reword(&self, cells: &mut [String]) {
+        self.0.reword(cells);
     }
 
     fn is_one_of_many(&self) -> bool {
@@ -336,8 +353,9 @@ fn first_line(event: &v1::EventGroup) -> [String; 3] {
 /// Formats one change as the changed object with its old and new values. Uses a single line if it
 /// fits.
 fn change_lines(change: &v1::RowChange, indent: usize) -> Vec<String> {
-    let row = format!("{:indent$}{} {}:", "", change.kind, shortened(&change.key));
-    let became = match (change.before.as_str(), change.after.as_str()) {
+    let [key, before, after] = wording::change(change);
+    let row = format!("{:indent$}{} {}:", "", change.kind, shortened(&key));
+    let became = match (before.as_str(), after.as_str()) {
         ("", "") => return vec![row],
         ("", after) => vec![format!("now {after}")],
         (before, "") => vec![format!("removed, was {before}")],

@@ -3,32 +3,92 @@
 use berth_proto::v1;
 use serde::Serialize;
 
-use super::Item;
-use crate::output::Document;
+use super::{Item, claim, wording};
+use crate::output::{Document, table};
 
 /// A pod's allocations and claim, with messages that explain its state.
 #[derive(Debug, Serialize)]
 pub struct Explanation {
-    /// The pod, as "namespace/name".
+    /// The pod as "namespace/name", or the Service as "namespace/svc/name".
     pub pod: String,
     /// The leader's explanation of the pod's state.
     #[serde(flatten)]
     pub answer: v1::ExplainPodResponse,
+    /// True if the text should show every field of the allocations and the claim.
+    #[serde(skip)]
+    pub is_verbose: bool,
 }
 
 // === impl Explanation ===
 
+impl Explanation {
+    /// Returns the findings as a list. If the pod runs and no other pod waits for its address, the
+    /// line `failover` describes a replacement, so the finding's sentence about that is left out.
+    fn findings(&self) -> String {
+        let answer = &self.answer;
+        let is_running = !answer.allocations.is_empty() && answer.waits_for.is_none();
+        let claim = answer.claim.as_ref();
+        let repeated = claim
+            .filter(|claim| is_running && claim.failover.is_some())
+            .map(|claim| format!(" A replacement pod would wait for {}.", claim.awaits))
+            .unwrap_or_default();
+        let line = |finding: &String| {
+            let finding = finding.strip_suffix(&repeated).unwrap_or(finding);
+            format!("* {}", wording::sentence(finding))
+        };
+        Vec::from_iter(answer.findings.iter().map(line)).join("\n")
+    }
+
+    /// Returns the fields of the allocations and the claim that the findings do not mention.
+    fn summary(&self) -> String {
+        let claim = self.answer.claim.clone().unwrap_or_default();
+        let mut vswitches = Vec::from_iter(
+            self.answer
+                .allocations
+                .iter()
+                .map(|row| row.vswitch.as_str()),
+        );
+        vswitches.dedup();
+        let is_unbound = claim.state != "bound";
+        let if_unbound = |text: String| if is_unbound { text } else { String::new() };
+        table::fields(&[
+            ("vSwitch", vswitches.join(", ")),
+            ("claim", wording::claim_name(&claim.name)),
+            ("addresses", if_unbound(claim.addresses.join(", "))),
+            ("description", claim.description.clone()),
+            ("policy", wording::policy(&claim.policy)),
+            ("address lost to", claim.lost_to.clone()),
+            ("next pod waits for", if_unbound(claim.awaits.clone())),
+            ("wait ends in", claim::awaits_in(&claim)),
+            ("failover", claim.failover.unwrap_or_default().explanation),
+        ])
+    }
+
+    fn details(&self) -> Vec<String> {
+        let answer = &self.answer;
+        let allocations = answer.allocations.iter();
+        let mut parts = Vec::from_iter(
+            allocations.map(|allocation| format!("allocation\n{}", allocation.in_full())),
+        );
+        let claim = answer.claim.iter();
+        parts.extend(claim.map(|claim| format!("claim\n{}", claim.in_full())));
+        if !answer.fencing_mode.is_empty() {
+            parts.push(format!("fencing mode: {}", answer.fencing_mode));
+        }
+        parts
+    }
+}
+
 impl Document for Explanation {
     fn text(&self) -> String {
         let answer = &self.answer;
-        let findings: Vec<String> = answer
-            .findings
-            .iter()
-            .map(|finding| format!("* {finding}"))
-            .collect();
+        let subject = match self.pod.split_once("/svc/") {
+            Some((namespace, name)) => format!("Service {namespace}/{name}"),
+            None => format!("pod {}", self.pod),
+        };
         let mut parts = vec![
-            format!("pod {} (revision {})", self.pod, answer.revision),
-            findings.join("\n"),
+            format!("{subject} (revision {})", answer.revision),
+            self.findings(),
         ];
         if !answer.outside.is_empty() {
             parts.push(format!(
@@ -36,12 +96,10 @@ impl Document for Explanation {
                 answer.outside.join("\n* ")
             ));
         }
-        let allocations = answer.allocations.iter();
-        parts.extend(allocations.map(|allocation| format!("allocation\n{}", allocation.in_full())));
-        let claim = answer.claim.iter();
-        parts.extend(claim.map(|claim| format!("claim\n{}", claim.in_full())));
-        if !answer.fencing_mode.is_empty() {
-            parts.push(format!("fencing mode: {}", answer.fencing_mode));
+        if self.is_verbose {
+            parts.extend(self.details());
+        } else {
+            parts.push(self.summary());
         }
         parts.retain(|part| !part.is_empty());
         parts.join("\n\n")

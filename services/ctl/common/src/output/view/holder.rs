@@ -5,7 +5,7 @@ use berth_proto::v1;
 use serde::Serialize;
 
 use super::allocation::pod_name;
-use super::{flow, holding, moment};
+use super::{flow, holding, moment, wording};
 use crate::output::Document;
 use crate::output::table;
 use crate::time::{Moment, zone};
@@ -84,6 +84,10 @@ impl Holder {
             (None, Some(state)) if !host.is_empty() => {
                 format!("{address}: no pod; {state}, used outside Berth by {host} ({moment})")
             }
+            (None, Some(state)) if !self.answer.withheld_reason.is_empty() => {
+                let reason = &self.answer.withheld_reason;
+                format!("{address}: no pod; {state}, withheld because {reason} ({moment})")
+            }
             (None, _) if let Some(reservation) = &self.answer.reservation => {
                 format!(
                     "{address}: no pod; reserved for {} ({moment})",
@@ -91,7 +95,7 @@ impl Holder {
                 )
             }
             (None, Some(state)) if let Some(last) = &self.answer.last_holding => {
-                let holder = holding::holder(last);
+                let holder = holding::short_holder(last);
                 let whose = match last.kind.as_str() {
                     "pod" => format!("{holder} on node {}", last.node),
                     kind => format!("{kind} {holder}"),
@@ -120,7 +124,7 @@ impl Document for Holder {
             let until = moment(last.until_wall_ms);
             format!("from {from} to {until}, ended by {}", last.end_cause)
         });
-        let others = Vec::from_iter(answer.possible_holders.iter().map(holding::holder));
+        let others = Vec::from_iter(answer.possible_holders.iter().map(holding::short_holder));
         let fields = table::fields(&[
             ("or possibly", others.join(", ")),
             ("state", state_name(answer.state).unwrap_or_default()),
@@ -134,7 +138,7 @@ impl Document for Holder {
             ("vSwitch description", answer.vswitch_description.clone()),
             ("reserved for", reservation.owner),
             ("comment", reservation.comment),
-            ("claim", answer.claim.clone()),
+            ("claim", wording::claim_name(&answer.claim)),
             ("claim description", answer.claim_description.clone()),
             (
                 "container",

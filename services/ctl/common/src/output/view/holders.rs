@@ -5,6 +5,7 @@ use berth_proto::v1;
 use serde::Serialize;
 
 use super::allocation::pod_name;
+use super::wording;
 use super::{Item, List, holding, moment};
 use crate::output::listing::Rows;
 use crate::output::{Document, table};
@@ -23,11 +24,11 @@ impl Document for Holders {
             return self.0.text();
         }
         let line = |item: &v1::WhoHasResponse| {
-            let mut cells = item.rows().concat();
+            let mut cells = super::reworded_rows(item).concat();
             cells.push(
                 item.last_holding
                     .as_ref()
-                    .map(holding::holder)
+                    .map(holding::short_holder)
                     .unwrap_or_default(),
             );
             cells
@@ -38,6 +39,10 @@ impl Document for Holders {
 
     fn listed(&self) -> Option<Rows> {
         self.0.listed()
+    }
+
+    fn reword(&self, cells: &mut [String]) {
+        self.0.reword(cells);
     }
 
     fn left_out(&self) -> Vec<String> {
@@ -65,6 +70,15 @@ impl Item for v1::WhoHasResponse {
             moment(self.since_wall_ms),
         ]]
     }
+
+    fn reword_row(cells: &mut [String]) {
+        wording::reword_column(Self::HEADER, cells, "HOLDER", |holder| {
+            match holder.strip_prefix("claim ") {
+                Some(name) => format!("claim {}", wording::claim_name(name)),
+                None => holder.to_owned(),
+            }
+        });
+    }
 }
 
 fn holder(answer: &v1::WhoHasResponse) -> String {
@@ -81,6 +95,7 @@ fn holder(answer: &v1::WhoHasResponse) -> String {
         },
         (None, Some(reservation)) => format!("reserved for {}", reservation.owner),
         (None, None) if !answer.claim.is_empty() => format!("claim {}", answer.claim),
+        (None, None) if answer.host.is_empty() => answer.withheld_reason.clone(),
         (None, None) => answer.host.clone(),
     }
 }

@@ -4,7 +4,7 @@
 use berth_proto::v1;
 use serde::Serialize;
 
-use super::moment;
+use super::{moment, wording};
 use crate::output::listing::Rows;
 use crate::output::{Document, table};
 use crate::time::zone;
@@ -63,7 +63,9 @@ impl Document for Holdings {
                 0 => "still held".to_owned(),
                 wall_ms => moment(wall_ms),
             };
-            table_cells(holding, beginning(holding), until)
+            let mut cells = table_cells(holding, beginning(holding), until);
+            self.reword(&mut cells);
+            cells
         };
         table::columns(&HEADER[..TABLE_COLUMNS], self.items.iter().map(line))
     }
@@ -78,6 +80,18 @@ impl Document for Holdings {
                 .map(|holding| vec![cells(holding)])
                 .collect(),
         })
+    }
+
+    fn reword(&self, cells: &mut [String]) {
+        if let [_, kind, holder, ..] = cells
+            && kind == "claim"
+        {
+            *holder = wording::claim_name(holder);
+        }
+    }
+
+    fn has_sentences(&self) -> bool {
+        false
     }
 
     fn table_columns(&self) -> Option<usize> {
@@ -142,6 +156,14 @@ pub fn holder(holding: &v1::Holding) -> String {
         "node" => holding.node.clone(),
         _ if holding.pod.is_empty() => holding.container_id.clone(),
         _ => format!("{}/{}", holding.namespace, holding.pod),
+    }
+}
+
+/// Like [`holder`], but names a claim as users type it.
+pub fn short_holder(holding: &v1::Holding) -> String {
+    match holding.kind.as_str() {
+        "claim" => wording::claim_name(&holding.claim),
+        _ => holder(holding),
     }
 }
 

@@ -46,6 +46,14 @@ fn addresses(rule: &v1::PodNetworking) -> String {
     }
 }
 
+/// Rewords the result of [`addresses`] for people.
+fn reworded_addresses(text: &str) -> String {
+    match text.split_once(", ") {
+        Some((kind, release)) => format!("{kind}, {}", super::wording::policy(release)),
+        None => text.to_owned(),
+    }
+}
+
 fn format_vswitches(rule: &v1::PodNetworking) -> String {
     match rule.vswitches.len() {
         0 | 1 => rule.vswitches.join(""),
@@ -110,7 +118,7 @@ fn in_full(rule: &v1::PodNetworking, tried: &str) -> String {
         ("vSwitches", format_vswitches(rule)),
         ("security groups", rule.security_groups.join(", ")),
         ("ENI type", rule.eni_type.clone()),
-        ("addresses", addresses(rule)),
+        ("addresses", reworded_addresses(&addresses(rule))),
         ("revision", rule.revision.to_string()),
         ("warning", rule.warnings.join("; ")),
     ])
@@ -139,6 +147,10 @@ impl Item for v1::PodNetworking {
             addresses(self),
             yes_or_no(self.unservable.is_empty()),
         ]]
+    }
+
+    fn reword_row(cells: &mut [String]) {
+        super::wording::reword_column(Self::HEADER, cells, "ADDRESSES", reworded_addresses);
     }
 
     fn in_full(&self) -> String {
