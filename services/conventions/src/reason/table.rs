@@ -102,6 +102,9 @@ reasons! {
         CloudJobSlow(Node: Warning, Cluster: Warning) alert "",
             "a change of an ENI has taken minutes",
             "see `berthctl job list` and `berthctl cloud status`";
+        CloudListFails(Cluster: Warning) alert "",
+            "a periodic list of the cloud's resources is forbidden or keeps failing, so Berth may miss changes",
+            "allow a forbidden action in the RAM policy; otherwise run `berthctl cloud preflight`, and inspect any resource that the error names";
         NetworkStatusIgnored(Pod: Warning) alert "",
             "an annotation names another pod's address, or one that its namespace may not withhold",
             "correct the annotation, or re-create the pod";
