@@ -44,6 +44,8 @@ impl Bucket {
             return Err(Error::NoKeys);
         }
         let endpoint = setting(Key::S3Endpoint).or(setting(Key::Endpoint));
+        let is_virtual =
+            setting(Key::VirtualHostedStyleRequest).is_some_and(|text| text != "false");
         match endpoint
             .as_deref()
             .map(|text| (text, text.parse::<http::Uri>()))
@@ -63,6 +65,11 @@ impl Bucket {
                     "invalid endpoint {text:?}, expected https://HOST or http://HOST:PORT"
                 )));
             }
+        }
+        if let Some(url) = endpoint.and_then(|text| oss_bucket_url(&text, bucket, is_virtual)) {
+            builder = builder
+                .with_config(Key::S3Endpoint, url)
+                .with_virtual_hosted_style_request(true);
         }
         // The HTTP client uses the process's default rustls crypto provider, so install one. An
         // error only means that one is already installed.
@@ -146,6 +153,27 @@ impl Bucket {
     }
 }
 
+/// Returns the bucket's URL if `endpoint` belongs to Alibaba Cloud's object storage (OSS), which
+/// refuses a bucket in the URL's path. The endpoint may be the region's or the bucket's.
+///
+/// `is_virtual` is true if the user has said that the endpoint's host names the bucket. The host
+/// may then start with another name for the bucket, such as an access point's.
+fn oss_bucket_url(endpoint: &str, bucket: &str, is_virtual: bool) -> Option<String> {
+    let uri: http::Uri = endpoint.parse().ok()?;
+    let host = uri.host()?.to_ascii_lowercase();
+    let labels = host.trim_end_matches('.').strip_suffix(".aliyuncs.com")?;
+    let has_bucket = labels.split_once('.').is_some_and(|(first, rest)| {
+        first == bucket || is_virtual && first != "s3" && rest != "oss"
+    });
+    let scheme = uri.scheme_str()?;
+    let authority = uri.authority()?.as_str().to_ascii_lowercase();
+    Some(if has_bucket {
+        format!("{scheme}://{authority}")
+    } else {
+        format!("{scheme}://{bucket}.{authority}")
+    })
+}
+
 /// Uploads a file one part at a time, so that a large backup needs little memory. Returns the
 /// file's hash.
 async fn send(path: &Path, upload: &mut dyn MultipartUpload) -> Result<blake3::Hash, Error> {
@@ -173,4 +201,35 @@ fn failed(error: impl std::error::Error) -> Error {
         .filter(|root| !text.contains(root));
     let text = root.map_or(text.clone(), |root| format!("{text}: {root}"));
     Error::S3(text.replace('\n', " "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::oss_bucket_url;
+
+    /// Promise: on OSS the host names the bucket exactly once, whichever form of the endpoint is
+    /// given. Other servers keep the bucket in the path.
+    #[test]
+    fn oss_gets_the_bucket_in_the_host() {
+        for host in [
+            "oss-cn-hangzhou.aliyuncs.com",
+            "oss-cn-hangzhou-internal.aliyuncs.com:8443",
+            "s3.oss-cn-hangzhou.aliyuncs.com",
+            "cn-hangzhou.oss.aliyuncs.com",
+        ] {
+            let expected = format!("https://backups.{host}");
+            let typed = format!("https://{}/", host.to_uppercase());
+            for endpoint in [&format!("https://{host}"), &typed, &expected] {
+                for is_virtual in [false, true] {
+                    let url = oss_bucket_url(endpoint, "backups", is_virtual);
+                    assert_eq!(url.as_ref(), Some(&expected), "{endpoint}");
+                }
+            }
+        }
+        let alias = "https://alias.oss-cn-hangzhou.aliyuncs.com";
+        assert_eq!(oss_bucket_url(alias, "backups", true).unwrap(), alias);
+        for other in ["http://minio:9000", "https://s3.notaliyuncs.com"] {
+            assert_eq!(oss_bucket_url(other, "backups", false), None);
+        }
+    }
 }
