@@ -2,7 +2,7 @@
 
 use crate::id::*;
 use ipnet::IpNet;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// A resource's tags, as a map from key to value.
@@ -41,6 +41,22 @@ pub struct Eni {
     pub delete_on_release: Option<bool>,
     /// The ENI's creation time in seconds since 1970, or `None` if the cloud did not report it.
     pub created_at_s: Option<u64>,
+}
+
+/// The readable fields of an ENI that Berth could not manage, such as one without an IPv4 address.
+/// Such an ENI still takes addresses in its vSwitch, and a slot on its instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartialEni {
+    /// The ENI's ID, which is empty if the cloud did not report it.
+    pub id: String,
+    /// A message that names the missing or invalid field.
+    pub flaw: String,
+    pub kind: EniKind,
+    pub status: EniStatus,
+    pub attachment: Option<EniAttachment>,
+    pub addresses: BTreeSet<IpAddr>,
+    pub prefixes: Vec<IpNet>,
+    pub tags: Tags,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The responses to successful cloud API calls.
 
-use crate::eni::Eni;
+use crate::eni::{Eni, PartialEni};
 use crate::id::CallId;
 use crate::instance_type::InstanceTypeFacts;
 use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
@@ -29,7 +29,7 @@ pub enum Body {
     /// The IPv6 addresses that the call assigned to the ENI. These may be fewer than were
     /// requested.
     Assigned6(Vec<Ipv6Addr>),
-    Enis(Page<Eni>),
+    Enis(EniPage),
     InstanceTypes(Page<InstanceTypeFacts>),
     /// The requested instances that exist.
     Instances(Vec<Instance>),
@@ -46,6 +46,17 @@ pub enum Body {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
     pub items: Vec<T>,
+    /// The token for requesting the next page, or `None` if this is the last page.
+    pub next: Option<String>,
+}
+
+/// One page of a list of ENIs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EniPage {
+    pub items: Vec<Eni>,
+    /// The ENIs that could be read only in part. An ENI that was requested by ID or by tags is
+    /// never among them, because the call fails instead.
+    pub partial: Vec<PartialEni>,
     /// The token for requesting the next page, or `None` if this is the last page.
     pub next: Option<String>,
 }

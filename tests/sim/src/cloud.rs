@@ -222,7 +222,7 @@ impl Cloud {
             };
             let after =
                 self.plan.answer_moments + self.random.below(self.plan.delay_moments_max + 1);
-            (after, decode(call.action(), &answer))
+            (after, decode(call, &answer))
         };
         let heard = Heard {
             life: sent.life,

@@ -9,17 +9,20 @@
 mod credentials;
 mod endpoints;
 mod metadata;
+mod proxy;
 mod resource_group;
 mod transport;
 
-pub use credentials::{Base, Key, NoCredentials, Oidc, Role, Source};
+pub use credentials::{Base, CredentialsUri, Key, NoCredentials, Oidc, Role, Source};
 pub use endpoints::{Endpoint, Endpoints, NotAnEndpoint};
 pub use metadata::instance_region;
+pub use proxy::Proxy;
 pub use resource_group::resource_group;
 
 use crate::alibaba::decode::{Answer, decode};
 use crate::alibaba::encode::{Request, encode};
 use crate::alibaba::signature::{METHOD, PATH, Signer, Unsigned, sign};
+use crate::call::Action;
 use crate::error::{Cause, Error};
 use crate::id::{RegionId, ResourceGroupId};
 use crate::provider::{Cloud, Order};
@@ -31,7 +34,7 @@ use resource_group::ResourceGroup;
 use rustls::RootCertStore;
 use std::sync::Arc;
 use std::time::SystemTime;
-use transport::{Failure, Outgoing, Transport};
+use transport::{ANSWER_LIMIT, Failure, Outgoing, Transport, answer_limit};
 
 /// A source of wall-clock time, used for request timestamps and to check whether credentials have
 /// expired.
@@ -48,6 +51,8 @@ pub struct Settings {
     /// The resource group for new ENIs. It is also added to list calls if the credentials are
     /// limited to that group.
     pub resource_group: Option<ResourceGroupId>,
+    /// The proxy for HTTPS requests, if there is one.
+    pub proxy: Option<Proxy>,
     /// The certificate authorities that are trusted for HTTPS.
     pub roots: RootCertStore,
     /// The source of wall-clock time.
@@ -68,6 +73,11 @@ pub enum SetupError {
         "ALIBABA_CLOUD_RESOURCE_GROUP_ID (Helm value cloud.resourceGroupID) cannot be {0:?}; set it to one resource group's ID, such as rg-acfmxazb4ph6aiy"
     )]
     ResourceGroup(String),
+    /// The proxy's URL is invalid. The message does not quote it, because it may have a password.
+    #[error(
+        "HTTPS_PROXY or https_proxy is not the URL of an HTTP proxy; set it like http://USER:PASSWORD@HOST:PORT, with special characters percent-encoded, or unset it"
+    )]
+    Proxy,
     /// The TLS configuration could not be built.
     #[error("cannot set up TLS for the cloud API: {0}")]
     Tls(String),
@@ -114,6 +124,7 @@ impl Settings {
             endpoints: Endpoints::new(&region, &variable)?,
             source: Source::from_environment(&variable)?,
             resource_group: resource_group(&variable)?,
+            proxy: Proxy::from_environment(&variable)?,
             region,
             roots,
             clock: Arc::new(SystemTime::now),
@@ -133,7 +144,7 @@ impl Client {
             region: settings.region,
             endpoints: settings.endpoints,
             credentials: Credentials::new(settings.source),
-            transport: Transport::new(settings.roots).map_err(SetupError::Tls)?,
+            transport: Transport::new(settings.roots, settings.proxy).map_err(SetupError::Tls)?,
             resource_group: settings.resource_group.map(ResourceGroup::new),
             clock: settings.clock,
         };
@@ -153,9 +164,9 @@ impl Client {
         let key = self.inner.credentials.key(self).await?;
         let signed = Signed { request, key: &key };
         let answer = self.send(&signed, &*order.still_wanted).await?;
-        let reply = decode(order.call.action(), &answer);
+        let reply = decode(&order.call, &answer);
         if matches!(&reply, Err(error) if error.cause == Cause::Credentials) {
-            self.inner.credentials.discard_rejected_key(&key.id).await;
+            self.inner.credentials.discard_rejected_key(&key.id);
         }
         reply
     }
@@ -168,7 +179,9 @@ impl Client {
         let action = signed.request.action;
         let endpoint = self.inner.endpoints.of(signed.request.product);
         let request = self.build_http_request(signed, endpoint)?;
-        let answer = self.exchange(endpoint, request, still_wanted).await;
+        let limit = answer_limit(Action::named(action));
+        let transport = &self.inner.transport;
+        let answer = transport.send(endpoint, request, limit, still_wanted).await;
         answer.map_err(|failure| match failure {
             Failure::NotSent(why) => Error::of(action, Cause::NotSent, why),
             Failure::Unknown(why) => Error::of(action, Cause::Unknown, why),
@@ -217,14 +230,12 @@ impl Client {
             .map_err(unfit)
     }
 
-    async fn exchange(
-        &self,
-        endpoint: &Endpoint,
-        request: Outgoing,
-        still_wanted: &(dyn Fn() -> bool + Send + Sync),
-    ) -> Result<Answer, Failure> {
+    /// Sends an unsigned request for credentials.
+    async fn exchange(&self, endpoint: &Endpoint, request: Outgoing) -> Result<Answer, Failure> {
         let transport = &self.inner.transport;
-        transport.send(endpoint, request, still_wanted).await
+        transport
+            .send(endpoint, request, ANSWER_LIMIT, &|| true)
+            .await
     }
 
     fn metadata(&self) -> &Endpoint {

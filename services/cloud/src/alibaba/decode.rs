@@ -1,18 +1,20 @@
 //! Decodes an HTTP response from the cloud into a reply or an error.
 //!
-//! IDs and addresses are parsed strictly, and one invalid entry fails the whole response. Skipping
-//! the entry could make an address look free when it is in use. If the response to a modifying call
-//! cannot be parsed, the call's outcome is reported as unknown.
+//! The resources that a call names are parsed strictly, because skipping one could make it look
+//! deleted, or make its address look free. Other items of a list may belong to other users, so a
+//! flaw in one of them never fails the list. If the response to a modifying call cannot be parsed,
+//! the call's outcome is reported as unknown.
 
 mod eni;
 mod inventory;
+mod items;
 mod read;
 #[cfg(test)]
 mod tests;
 
 use crate::alibaba::codes;
 use crate::alibaba::documents::{ErrorDocument, Taken};
-use crate::call::Action;
+use crate::call::Call;
 use crate::error::{Cause, Error};
 use crate::id::CallId;
 use crate::reply::{Body, Reply};
@@ -34,14 +36,14 @@ pub struct Answer {
 /// A message that explains why a response cannot be parsed.
 type Unreadable = String;
 
-/// Decodes the response to an action.
+/// Decodes the response to a call.
 ///
 /// # Errors
 /// - If the cloud rejected the call, the cause that matches its error code.
 /// - [`Cause::NotTheCloud`] if the body is not JSON, as with a captive portal or a proxy.
 /// - [`Cause::Unknown`] if a successful response lacks a required field.
-pub fn decode(action: Action, answer: &Answer) -> Result<Reply, Error> {
-    let name = action.name();
+pub fn decode(call: &Call, answer: &Answer) -> Result<Reply, Error> {
+    let name = call.action().name();
     let looks_like_json = answer.body.trim_ascii_start().starts_with(b"{");
     if !looks_like_json || !matches!(answer.status, 200..=299 | 400..) {
         return Err(Error::of(
@@ -53,7 +55,7 @@ pub fn decode(action: Action, answer: &Answer) -> Result<Reply, Error> {
     if answer.status >= 400 {
         return Err(refusal(name, answer));
     }
-    decode_success(action, &answer.body).map_err(|why| Error::of(name, Cause::Unknown, why))?
+    decode_success(call, &answer.body).map_err(|why| Error::of(name, Cause::Unknown, why))?
 }
 
 fn describe_non_api_response(answer: &Answer) -> String {
@@ -100,35 +102,39 @@ fn shortened(mut text: String) -> String {
 
 /// Decodes the body of a successful response. The outer error means that the body cannot be parsed.
 /// The inner error means that it was parsed, but shows that the call failed.
-fn decode_success(action: Action, body: &[u8]) -> Result<Result<Reply, Error>, Unreadable> {
-    let (call, body) = match action {
-        Action::AttachNetworkInterface
-        | Action::DetachNetworkInterface
-        | Action::DeleteNetworkInterface
-        | Action::ModifyNetworkInterfaceAttribute
-        | Action::TagResources
-        | Action::UntagResources
-        | Action::UnassignPrivateIpAddresses
-        | Action::UnassignIpv6Addresses => {
+fn decode_success(call: &Call, body: &[u8]) -> Result<Result<Reply, Error>, Unreadable> {
+    let (request_id, body) = match call {
+        Call::AttachNetworkInterface(_)
+        | Call::DetachNetworkInterface(_)
+        | Call::DeleteNetworkInterface { .. }
+        | Call::ModifyNetworkInterfaceAttribute { .. }
+        | Call::TagResources { .. }
+        | Call::UntagResources { .. }
+        | Call::UnassignPrivateIpAddresses { .. }
+        | Call::UnassignIpv6Addresses { .. } => {
             let taken: Taken = document(body)?;
             (taken.request_id, Body::Accepted)
         }
-        Action::CreateNetworkInterface => match eni::created(document(body)?)? {
+        Call::CreateNetworkInterface(_) => match eni::created(document(body)?)? {
             Some(created) => created,
-            None => return Ok(Err(nothing_created(action.name()))),
+            None => return Ok(Err(nothing_created(call.action().name()))),
         },
-        Action::DescribeNetworkInterfaceAttribute => eni::single(document(body)?)?,
-        Action::DescribeNetworkInterfaces => eni::page(document(body)?)?,
-        Action::AssignPrivateIpAddresses => eni::assigned4(document(body)?)?,
-        Action::AssignIpv6Addresses => eni::assigned6(document(body)?)?,
-        Action::DescribeInstanceTypes => inventory::instance_types(document(body)?)?,
-        Action::DescribeInstances => inventory::instances(document(body)?)?,
-        Action::DescribeSecurityGroups => inventory::security_groups(document(body)?)?,
-        Action::DescribeAccountAttributes => inventory::eni_quota(document(body)?)?,
-        Action::DescribeVSwitches => inventory::vswitches(document(body)?)?,
-        Action::ListVSwitchCidrReservations => inventory::reservations(document(body)?)?,
+        Call::DescribeNetworkInterfaceAttribute { .. } => eni::single(document(body)?)?,
+        Call::DescribeNetworkInterfaces(filter) => eni::page(document(body)?, filter)?,
+        Call::AssignPrivateIpAddresses { .. } => eni::assigned4(document(body)?)?,
+        Call::AssignIpv6Addresses { .. } => eni::assigned6(document(body)?)?,
+        Call::DescribeInstanceTypes { .. } => inventory::instance_types(document(body)?)?,
+        Call::DescribeInstances { instances } => inventory::instances(document(body)?, instances)?,
+        Call::DescribeSecurityGroups { groups, .. } => {
+            inventory::security_groups(document(body)?, groups)?
+        }
+        Call::DescribeAccountAttributes => inventory::eni_quota(document(body)?)?,
+        Call::DescribeVSwitches(filter) => {
+            inventory::vswitches(document(body)?, filter.vswitch.as_slice())?
+        }
+        Call::ListVSwitchCidrReservations { .. } => inventory::reservations(document(body)?)?,
     };
-    let call = call.and_then(CallId::new);
+    let call = request_id.and_then(CallId::new);
     Ok(Ok(Reply { call, body }))
 }
 

@@ -11,6 +11,12 @@ pub use inventory::*;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
+/// The JSON text of one item of a list, which `decode` parses separately from the other items. A
+/// large page takes much less memory as text than as `serde_json::Value`.
+#[derive(Debug, Deserialize)]
+#[serde(from = "serde_json::Value")]
+pub struct RawItem(pub String);
+
 /// A list that the API wraps in an object, such as `{"PrivateIpSet": [...]}`. The key's name is
 /// ignored. A missing field, `null` and `{}` all yield an empty list.
 #[derive(Debug)]
@@ -29,6 +35,14 @@ pub struct ErrorDocument {
 #[serde(rename_all = "PascalCase", default)]
 pub struct Taken {
     pub request_id: Option<String>,
+}
+
+// === impl RawItem ===
+
+impl From<serde_json::Value> for RawItem {
+    fn from(item: serde_json::Value) -> Self {
+        Self(item.to_string())
+    }
 }
 
 // === impl Nested ===

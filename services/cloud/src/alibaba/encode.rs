@@ -9,7 +9,7 @@
 mod change;
 mod look;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use crate::alibaba::parameters::Parameters;
 use crate::alibaba::product::Product;

@@ -166,14 +166,22 @@ impl Inspector<'_> {
                     ..DescribeNetworkInterfaces::default()
                 })
             };
+            let mut partial = Vec::new();
             let found = self
                 .pages(call, |body| match body {
-                    Body::Enis(page) => Some(page),
+                    Body::Enis(page) => {
+                        partial.extend(page.partial);
+                        Some(Page {
+                            items: page.items,
+                            next: page.next,
+                        })
+                    }
                     _ => None,
                 })
                 .await;
-            let own = found.iter().filter(|eni| eni.kind != EniKind::Primary);
-            self.seen.enis += own.count();
+            let kinds = found.iter().map(|eni| eni.kind);
+            let kinds = kinds.chain(partial.iter().map(|eni| eni.kind));
+            self.seen.enis += kinds.filter(|kind| *kind != EniKind::Primary).count();
             // To test the permission, prefer an ENI of one of the instances. Credentials that are
             // limited to a resource group may be able to list ENIs that they cannot describe. The
             // instances' ENIs are in that group, so describing them should work.
@@ -220,12 +228,12 @@ impl Inspector<'_> {
     async fn pages<T>(
         &mut self,
         call: impl Fn(Option<String>) -> Call,
-        page: impl Fn(Body) -> Option<Page<T>>,
+        mut page: impl FnMut(Body) -> Option<Page<T>>,
     ) -> Vec<T> {
         let mut items = Vec::new();
         let mut next = None;
         for _ in 0..PAGES {
-            let Some(found) = self.query(call(next)).await.and_then(&page) else {
+            let Some(found) = self.query(call(next)).await.and_then(&mut page) else {
                 break;
             };
             items.extend(found.items);

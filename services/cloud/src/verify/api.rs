@@ -65,6 +65,15 @@ impl Api<'_> {
                 .call(Call::DescribeNetworkInterfaces(filter.clone()))
                 .await?
             {
+                // The verification changes its instance, so it must know all of that one's ENIs.
+                if let Some(eni) = page.partial.first().filter(|_| filter.instance.is_some()) {
+                    let message = format!("{}; use another instance", eni.flaw);
+                    return Err(Error::of(
+                        "DescribeNetworkInterfaces",
+                        Cause::Other,
+                        message,
+                    ));
+                }
                 enis.extend(page.items);
                 filter.page = page.next;
             }

@@ -1,5 +1,5 @@
-//! Reports problems with the cloud: jobs that do not finish, addresses that have an Elastic IP
-//! (EIP), and ENI changes that are blocked after a recovery.
+//! Reports problems with the cloud: jobs that do not finish, lists that keep failing, addresses
+//! that have an Elastic IP (EIP), and ENI changes that are blocked after a recovery.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -34,7 +34,12 @@ pub(crate) fn findings(ledger: &Ledger, observed: &Observation) -> Vec<Finding> 
             format!("{cause}: {}", CloudGate::CLOSED),
         )
     });
-    jobs.chain(eips).chain(gate).collect()
+    let lists = observed.failing_lists.iter().map(|list| {
+        let message = format!("Berth may miss changes in the cloud, because it {list}");
+        Finding::new(Reason::CloudListFails, Subject::cluster(ledger), message)
+            .with_detail(&list.subject)
+    });
+    jobs.chain(eips).chain(gate).chain(lists).collect()
 }
 
 fn subject(ledger: &Ledger, node: Option<&Arc<Node>>) -> Subject {

@@ -1,12 +1,13 @@
 //! Keys that come and go: the machine's role, and one that is assumed.
 
-use crate::server::{Answer, serve};
+use crate::server::{Answer, Heard, serve};
 use crate::{called, client, endpoints, settings, variables};
 use berth_cloud::alibaba::client::Client;
 use berth_cloud::error::Cause;
+use futures::FutureExt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 const NOTHING: &str = r#"{"RequestId":"r","Instances":{"Instance":[]}}"#;
 
@@ -15,7 +16,7 @@ fn says(status: u16, body: impl Into<String>) -> Answer {
 }
 
 /// A key with a number, until an hour from the test's beginning, or later by `minutes`.
-fn key(number: usize, minutes: u64) -> String {
+pub fn key(number: usize, minutes: u64) -> String {
     let ends = SystemTime::now() + Duration::from_secs(60 * (60 + minutes));
     let ends = humantime::format_rfc3339_seconds(ends);
     format!(
@@ -24,7 +25,7 @@ fn key(number: usize, minutes: u64) -> String {
 }
 
 /// A machine with a role `r`, whose service gives a new key each time; and the API, which takes any.
-fn machine(with_token: bool) -> (String, crate::server::Heard) {
+fn machine(with_token: bool) -> (String, Heard) {
     let given = AtomicUsize::new(0);
     serve(move |head| {
         let line = head.lines().next().unwrap_or_default();
@@ -44,7 +45,7 @@ fn machine(with_token: bool) -> (String, crate::server::Heard) {
 }
 
 /// The keys that calls were signed with.
-fn signers(heads: &[String]) -> Vec<String> {
+pub fn signers(heads: &[String]) -> Vec<String> {
     let calls = heads.iter().filter(|head| head.starts_with("POST"));
     let credential = |head: &String| {
         let start = head.find("Credential=")? + "Credential=".len();
@@ -53,24 +54,42 @@ fn signers(heads: &[String]) -> Vec<String> {
     calls.filter_map(credential).collect()
 }
 
-/// Promise: the machine's role is found, its key is used until shortly before its end, and fetched anew once for all who wait.
+/// Returns a client whose clock is ahead by the returned number of seconds.
+fn client_with_clock(variables: &[(&'static str, String)]) -> (Client, Arc<AtomicU64>) {
+    let mut with_clock = settings(variables);
+    let later_s = Arc::new(AtomicU64::new(0));
+    let shown = Arc::clone(&later_s);
+    let start = SystemTime::now();
+    with_clock.clock = Arc::new(move || start + Duration::from_secs(shown.load(Ordering::SeqCst)));
+    (Client::new(with_clock).expect("a client"), later_s)
+}
+
+/// Makes calls until one is signed with this key.
+async fn call_until_signed_by(client: &Client, heard: &Heard, key: &str) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while signers(&heard.heads())
+        .last()
+        .is_none_or(|last| last != key)
+    {
+        assert!(Instant::now() < deadline, "no call was signed by {key}");
+        called(client).await.expect("an answer");
+    }
+}
+
+/// Promise: the machine's role is found, and its key is renewed once, shortly before it expires.
 #[tokio::test]
 async fn the_machines_role_is_renewed() {
     let (endpoint, heard) = machine(true);
-    let mut with_clock = settings(&endpoints(&endpoint));
-    let later_s = Arc::new(AtomicU64::new(0));
-    let shown = Arc::clone(&later_s);
-    with_clock.clock =
-        Arc::new(move || SystemTime::now() + Duration::from_secs(shown.load(Ordering::SeqCst)));
-    let client = Client::new(with_clock).unwrap();
-    for (minute, key) in [(0, "key-0"), (54, "key-0"), (56, "key-1")] {
+    let (client, later_s) = client_with_clock(&endpoints(&endpoint));
+    for minute in [0, 54] {
         later_s.store(minute * 60, Ordering::SeqCst);
         let before = heard.heads().len();
         let ended = futures::future::join_all((0..8).map(|_| called(&client))).await;
         assert!(ended.iter().all(Result::is_ok), "{ended:?}");
-        let heads = heard.heads();
-        assert_eq!(signers(&heads[before..]), [key; 8]);
+        assert_eq!(signers(&heard.heads()[before..]), ["key-0"; 8]);
     }
+    later_s.store(56 * 60, Ordering::SeqCst);
+    call_until_signed_by(&client, &heard, "key-1").await;
     let heads = heard.heads();
     let fetched = heads.iter().filter(|head| head.starts_with("GET"));
     assert_eq!(fetched.count(), 4, "role and key, twice");
@@ -78,6 +97,82 @@ async fn the_machines_role_is_renewed() {
         heads
             .iter()
             .any(|head| head.contains("x-acs-security-token: token-1"))
+    );
+}
+
+/// Promise: a silent token service delays no call while the key is valid, and gets one request.
+/// Control: once the key has expired, a call waits for the renewal.
+#[tokio::test]
+async fn a_silent_token_service_delays_no_call() {
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = Mutex::new(released);
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&requests);
+    let (endpoint, heard) = serve(move |head| {
+        if !head.contains("x-acs-action: AssumeRole") {
+            return says(200, NOTHING);
+        }
+        let number = counted.fetch_add(1, Ordering::SeqCst);
+        if number > 0 {
+            // This ends when the test drops the sender.
+            let _ = released.lock().unwrap().recv();
+        }
+        let key = key(number, 60 * number as u64);
+        says(200, format!(r#"{{"Credentials":{key}}}"#))
+    });
+    let mut variables = variables(&endpoint);
+    variables.push(("ALIBABA_CLOUD_ROLE_ARN", "acs:x".to_owned()));
+    let (client, later_s) = client_with_clock(&variables);
+    for minute in [0, 57, 58, 59] {
+        later_s.store(minute * 60, Ordering::SeqCst);
+        called(&client).await.unwrap();
+    }
+    assert_eq!(signers(&heard.heads())[1..], ["key-0"; 4]);
+    later_s.store(70 * 60, Ordering::SeqCst);
+    let mut waiting = Box::pin(called(&client));
+    assert!((&mut waiting).now_or_never().is_none());
+    drop(release);
+    waiting.await.unwrap();
+    assert_eq!(signers(&heard.heads())[5..], ["sim-key", "key-1"]);
+    assert_eq!(requests.load(Ordering::SeqCst), 2);
+}
+
+/// Promise: the credentials URI gives the key if the machine has no role, and from then on all
+/// renewals. Control: a machine's role comes first, as in the SDKs.
+#[tokio::test]
+async fn the_credentials_uri_is_the_last_source() {
+    let (service, asked) = serve(|head| match head.lines().next() {
+        Some("GET /key?secret=hidden HTTP/1.1") => says(200, key(7, 0)),
+        _ => says(404, ""),
+    });
+    let with_uri = |endpoint: &str, path: &str| {
+        let mut variables = endpoints(endpoint).to_vec();
+        let uri = format!("http://{service}/{path}?secret=hidden");
+        variables.push(("ALIBABA_CLOUD_CREDENTIALS_URI", uri));
+        client_with_clock(&variables)
+    };
+    let (endpoint, heard) = machine(true);
+    called(&with_uri(&endpoint, "key").0).await.unwrap();
+    assert_eq!(signers(&heard.heads()), ["key-0"]);
+    assert!(asked.heads().is_empty());
+
+    let (endpoint, heard) = serve(|head| {
+        let status = if head.starts_with("POST") { 200 } else { 404 };
+        says(status, NOTHING)
+    });
+    let (client, later_s) = with_uri(&endpoint, "key");
+    called(&client).await.unwrap();
+    let before = heard.heads().len();
+    later_s.store(70 * 60, Ordering::SeqCst);
+    called(&client).await.unwrap();
+    assert_eq!(signers(&heard.heads()), ["key-7"; 2]);
+    assert_eq!((heard.heads().len() - before, asked.heads().len()), (1, 2));
+
+    let error = called(&with_uri(&endpoint, "typo").0).await.unwrap_err();
+    let error = error.to_string();
+    assert!(
+        error.contains("404") && !error.contains("hidden"),
+        "{error}"
     );
 }
 

@@ -68,7 +68,7 @@ impl Direct {
             _ => account.handle(request),
         };
         let body = body.to_string().into_bytes();
-        decode(action, &alibaba::Answer { status, body })
+        decode(&order.call, &alibaba::Answer { status, body })
     }
 }
 

@@ -2,11 +2,17 @@
 
 use crate::server::{Answer, serve};
 use crate::{called, client, look, variables};
+use berth_cloud::call::CreateNetworkInterface;
+use berth_cloud::eni::EniKind;
 use berth_cloud::error::Cause;
-use berth_cloud::{Cloud, Order};
+use berth_cloud::id::{CloudVSwitchId, EniId, SecurityGroupId};
+use berth_cloud::token::ClientToken;
+use berth_cloud::{Call, Cloud, Order};
 use berth_testkit_core::port::reserve_port;
+use futures::FutureExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 const NOTHING: &str = r#"{"RequestId":"r","Instances":{"Instance":[]}}"#;
 
@@ -89,4 +95,50 @@ async fn connections_are_kept() {
         assert!(called(&closed).await.is_ok());
     }
     assert_eq!((heard.heads().len(), heard.connections()), (5, 5));
+}
+
+/// Promise: a call is awaited for as long as the API allows its action, and abandoned soon after.
+#[tokio::test(start_paused = true)]
+async fn calls_get_their_documented_time() {
+    // While a blocking task runs, the paused clock advances only when the test says so.
+    let (_test_runs, test_ended) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || test_ended.recv());
+    let create = Call::CreateNetworkInterface(CreateNetworkInterface {
+        vswitch: CloudVSwitchId::new("vsw-1").unwrap(),
+        kind: EniKind::Secondary,
+        security_groups: vec![SecurityGroupId::new("sg-1").unwrap()],
+        resource_group: None,
+        primary: [10, 0, 0, 1].into(),
+        secondary: Vec::new(),
+        ipv6: Vec::new(),
+        delete_on_release: true,
+        description: String::new(),
+        tags: Default::default(),
+        token: ClientToken::of_step("test", 1, 1, 1, 1),
+    });
+    let eni = EniId::new("eni-1").unwrap();
+    let unassign = Call::UnassignPrivateIpAddresses {
+        eni: eni.clone(),
+        addresses: vec![[10, 0, 0, 2].into()],
+    };
+    let delete = Call::DeleteNetworkInterface { eni };
+    for (call, allowed_s) in [(create, 32), (unassign, 22), (delete, 17)] {
+        let (arrival, mut arrivals) = tokio::sync::mpsc::unbounded_channel();
+        let (endpoint, _) = serve(move |_| {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            arrival.send(release).unwrap();
+            let _ = released.recv();
+            Answer::Closes
+        });
+        let mut waiting = client(&variables(&endpoint)).call(Order::always(call));
+        let _silence = tokio::select! {
+            ended = &mut waiting => panic!("{ended:?}"),
+            release = arrivals.recv() => release,
+        };
+        tokio::time::advance(Duration::from_secs(allowed_s + 1)).await;
+        assert!((&mut waiting).now_or_never().is_none(), "{allowed_s}");
+        tokio::time::advance(Duration::from_secs(3)).await;
+        let error = waiting.await.unwrap_err();
+        assert!(error.message.starts_with("no response"), "{error}");
+    }
 }

@@ -8,6 +8,7 @@ mod ends;
 mod official_sdk;
 mod preflight;
 mod process;
+mod profiles;
 mod resource_groups;
 mod sagas;
 mod security_groups;
@@ -16,7 +17,7 @@ mod simulated;
 mod tls;
 mod verify;
 
-use berth_cloud::alibaba::client::{Client, Endpoints, Settings, Source, resource_group};
+use berth_cloud::alibaba::client::{Client, Endpoints, Proxy, Settings, Source, resource_group};
 use berth_cloud::id::{InstanceId, RegionId};
 use berth_cloud::{Call, Cloud, Error, Order, Reply};
 use std::sync::Arc;
@@ -41,17 +42,22 @@ fn endpoints(endpoint: &str) -> [(&'static str, String); 4] {
     ]
 }
 
-fn settings(variables: &[(&'static str, String)]) -> Settings {
-    let variable = |name: &str| {
-        let mut known = variables.iter();
-        let found = known.find(|(known, _)| *known == name);
+/// Returns a function that reads these variables, and none of the test's own environment.
+fn lookup(variables: &[(&'static str, String)]) -> impl Fn(&str) -> Option<String> {
+    move |name| {
+        let found = variables.iter().find(|(known, _)| *known == name);
         found.map(|(_, value)| value.clone())
-    };
+    }
+}
+
+fn settings(variables: &[(&'static str, String)]) -> Settings {
+    let variable = lookup(variables);
     let region = RegionId::new("cn-hangzhou").expect("a name");
     Settings {
         endpoints: Endpoints::new(&region, &variable).expect("endpoints"),
         source: Source::from_environment(&variable).expect("credentials"),
         resource_group: resource_group(&variable).expect("an id"),
+        proxy: Proxy::from_environment(&variable).expect("a proxy"),
         region,
         roots: rustls::RootCertStore::empty(),
         clock: Arc::new(SystemTime::now),

@@ -92,7 +92,7 @@ fn converse(mut stream: impl Read + Write, answer: &dyn Fn(&str) -> Answer, hear
 }
 
 /// A request's head; calls here have no body.
-fn head(stream: &mut impl Read) -> Option<String> {
+pub fn head(stream: &mut impl Read) -> Option<String> {
     let mut head = Vec::new();
     let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") {

@@ -1,28 +1,25 @@
-//! Provides the credentials that sign API calls. They come from one of three sources: a fixed
-//! access key, the instance's RAM role, or the RAM role of a Kubernetes service account. RAM is
-//! Alibaba Cloud's access control service. With the first two sources, the client can also assume
-//! another role.
-//!
-//! The environment variables are the same as in the official SDKs. Temporary credentials are
-//! renewed a few minutes before they expire. All calls that are waiting for the renewal share one
-//! request.
+//! Provides the credentials that sign API calls. `environment` finds their source in the same order
+//! as the official SDKs, and `cache` renews them. A key can be fixed, or belong to a RAM role. RAM
+//! is Alibaba Cloud's access control service.
 
+mod cache;
 mod environment;
 mod metadata;
 mod oidc;
+mod profile;
 mod role;
+mod uri;
 
+pub(super) use cache::Credentials;
 pub use environment::NoCredentials;
+pub use uri::CredentialsUri;
 
 use super::Client;
 use crate::error::{Cause, Error};
+use environment::Variables;
 use std::fmt;
-use std::time::{Duration, SystemTime};
-use tokio::sync::Mutex;
-
-/// Temporary credentials are renewed this long before they expire. The margin is needed because
-/// calls that were signed with them may still be in flight.
-const RENEW_BEFORE: Duration = Duration::from_secs(5 * 60);
+use std::io::{self, Read};
+use std::time::SystemTime;
 
 /// An access key. Its `Debug` output omits the secrets.
 #[derive(Clone, PartialEq, Eq)]
@@ -42,8 +39,10 @@ pub struct Key {
 pub struct Source {
     /// The source of the initial credentials.
     pub base: Base,
-    /// The role to assume with those credentials, if any.
-    pub role: Option<Role>,
+    /// The source that replaces `base` if that gives no first key.
+    pub fallback: Option<Base>,
+    /// The roles to assume in turn, starting with the initial credentials.
+    pub roles: Vec<Role>,
 }
 
 /// The source of the initial credentials, before any role is assumed.
@@ -59,6 +58,8 @@ pub enum Base {
     },
     /// The RAM role of a Kubernetes service account (RRSA, RAM Roles for Service Accounts).
     ServiceAccount(Oidc),
+    /// A service of the user's own that returns temporary credentials.
+    Uri(CredentialsUri),
 }
 
 /// The settings for assuming a RAM role with a service account's OIDC token.
@@ -79,19 +80,17 @@ pub struct Role {
     pub arn: String,
     /// The session name, which identifies Berth in the cloud's audit trail.
     pub session: String,
-}
-
-/// Caches the current access key, and renews it from its source when needed.
-pub(super) struct Credentials {
-    source: Source,
-    cached: Mutex<Option<Key>>,
+    /// A RAM policy in JSON that further limits the session's rights.
+    pub policy: Option<String>,
+    /// The ID that the role's trust policy requires from another account, if any.
+    pub external_id: Option<String>,
 }
 
 // === impl Key ===
 
 impl Key {
-    fn is_good(&self, until: SystemTime) -> bool {
-        self.expires_at.is_none_or(|ends| until < ends)
+    fn is_valid_at(&self, time: SystemTime) -> bool {
+        self.expires_at.is_none_or(|ends| time < ends)
     }
 }
 
@@ -103,59 +102,67 @@ impl fmt::Debug for Key {
     }
 }
 
-// === impl Credentials ===
+// === impl Source ===
 
-impl Credentials {
-    pub fn new(source: Source) -> Self {
-        let kept = Mutex::new(None);
+impl Source {
+    fn assuming(mut self, role: Option<Role>) -> Self {
+        self.roles.extend(role);
+        self
+    }
+}
+
+impl From<Base> for Source {
+    fn from(base: Base) -> Self {
         Self {
-            source,
-            cached: kept,
-        }
-    }
-
-    /// Returns the key to sign a call with, and fetches a new one if necessary. Concurrent callers
-    /// wait for the same fetch.
-    pub async fn key(&self, client: &Client) -> Result<Key, Error> {
-        let mut kept = self.cached.lock().await;
-        let now = client.now();
-        if let Some(key) = kept.as_ref().filter(|key| key.is_good(now + RENEW_BEFORE)) {
-            return Ok(key.clone());
-        }
-        match self.fetch(client).await {
-            Ok(key) => Ok(kept.insert(key).clone()),
-            // If the renewal fails, keep using the old key until it expires. Keys are renewed early
-            // so that a brief failure of the credentials service causes no outage.
-            Err(error) => match kept.as_ref().filter(|key| key.is_good(now)) {
-                Some(key) => Ok(key.clone()),
-                None => Err(error),
-            },
-        }
-    }
-
-    /// Discards the cached key with this ID, because the cloud has rejected it. The next call
-    /// fetches a new key, unless the key is a fixed one.
-    pub async fn discard_rejected_key(&self, id: &str) {
-        let mut kept = self.cached.lock().await;
-        kept.take_if(|key| key.id == id);
-    }
-
-    async fn fetch(&self, client: &Client) -> Result<Key, Error> {
-        let base = match &self.source.base {
-            Base::Given(key) => key.clone(),
-            Base::Machine { role, allow_imdsv1 } => {
-                metadata::key(client, role.as_deref(), *allow_imdsv1).await?
-            }
-            Base::ServiceAccount(oidc) => oidc::assume_role(client, oidc).await?,
-        };
-        match &self.source.role {
-            Some(role) => role::assume_role(client, &base, role).await,
-            None => Ok(base),
+            base,
+            fallback: None,
+            roles: Vec::new(),
         }
     }
 }
 
-/// Temporary credentials, as the metadata service and STS return them in JSON.
+// === impl Base ===
+
+impl Base {
+    async fn key(&self, client: &Client) -> Result<Key, Error> {
+        match self {
+            Self::Given(key) => Ok(key.clone()),
+            Self::Machine { role, allow_imdsv1 } => {
+                metadata::key(client, role.as_deref(), *allow_imdsv1).await
+            }
+            Self::ServiceAccount(oidc) => oidc::assume_role(client, oidc).await,
+            Self::Uri(uri) => uri.key(client).await,
+        }
+    }
+}
+
+// === impl Role ===
+
+impl Role {
+    fn new(arn: String, session: Option<String>) -> Self {
+        Self {
+            arn,
+            session: session.unwrap_or_else(|| "berth".to_owned()),
+            policy: None,
+            external_id: None,
+        }
+    }
+}
+
+/// Reads a file with a token or with profiles. The size is limited to 1 MiB, because the path could
+/// be a device or pipe that never ends.
+fn read_small_file(path: &str) -> io::Result<String> {
+    let mut file = std::fs::File::open(path)?.take(1 << 20);
+    let text = io::read_to_string(&mut file)?;
+    if file.limit() == 0 {
+        return Err(io::Error::other(
+            "the file has 1 MiB or more; check that it is the right one",
+        ));
+    }
+    Ok(text)
+}
+
+/// Temporary credentials, as STS and the other services return them in JSON.
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Document {

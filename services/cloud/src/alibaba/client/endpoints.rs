@@ -91,6 +91,11 @@ impl Endpoint {
         }
     }
 
+    /// Returns the host and the port, as a `CONNECT` request names them.
+    pub(super) fn authority(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
     /// Returns the host name or IP address to connect to, without IPv6 brackets.
     pub(super) fn host(&self) -> &str {
         self.host.trim_start_matches('[').trim_end_matches(']')

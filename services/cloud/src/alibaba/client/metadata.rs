@@ -2,7 +2,7 @@
 //! following requests.
 
 use super::endpoints::Endpoint;
-use super::transport::{Failure, Outgoing, Transport};
+use super::transport::{ANSWER_LIMIT, Outgoing, Transport};
 use crate::error::{Cause, Error};
 use crate::id::RegionId;
 use hyper::Request;
@@ -52,7 +52,7 @@ pub async fn instance_region(
         ));
     }
     let endpoint = Endpoint::metadata(variable).map_err(|error| invalid(error.to_string()))?;
-    let transport = Transport::new(RootCertStore::empty()).map_err(invalid)?;
+    let transport = Transport::new(RootCertStore::empty(), None).map_err(invalid)?;
     let metadata = Metadata {
         transport: &transport,
         endpoint: &endpoint,
@@ -121,13 +121,9 @@ impl Metadata<'_> {
             .map_err(|error| wrong(Cause::Credentials, error.to_string()))?;
         let answer = self
             .transport
-            .send(endpoint, request, &|| true)
+            .send(endpoint, request, ANSWER_LIMIT, &|| true)
             .await
-            .map_err(|failure| match failure {
-                // Report `NotSent` even if the outcome of this request is unknown. What matters to
-                // the caller is its own API call, which needed this metadata and was never sent.
-                Failure::NotSent(why) | Failure::Unknown(why) => wrong(Cause::NotSent, why),
-            })?;
+            .map_err(|failure| failure.before_call(self.action))?;
         match answer.status {
             200 => Ok(String::from_utf8(answer.body).unwrap_or_default()),
             status => Err(wrong(

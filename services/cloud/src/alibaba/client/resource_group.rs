@@ -10,7 +10,7 @@ use crate::call::Action;
 use crate::error::{Cause, Error};
 use crate::id::ResourceGroupId;
 use crate::provider::Order;
-use crate::reply::{Body, Reply};
+use crate::reply::{Body, EniPage, Reply};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -111,7 +111,7 @@ impl ResourceGroup {
 
 fn is_empty(body: &Body) -> bool {
     match body {
-        Body::Enis(page) => page.items.is_empty() && page.next.is_none(),
+        Body::Enis(page) => *page == EniPage::default(),
         Body::Instances(instances) => instances.is_empty(),
         Body::SecurityGroups(page) => page.items.is_empty() && page.next.is_none(),
         Body::VSwitches(page) => page.items.is_empty() && page.next.is_none(),

@@ -6,7 +6,10 @@
 //! - The caller must be able to tell a request that was never sent from one that got no response.
 
 use super::endpoints::Endpoint;
+use super::proxy::Proxy;
 use crate::alibaba::decode::Answer;
+use crate::call::Action;
+use crate::error::{Cause, Error};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
@@ -26,9 +29,9 @@ use tokio_rustls::TlsConnector;
 /// The timeout for establishing a connection, including the DNS lookup and the TCP and TLS
 /// handshakes.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// The timeout from sending a request to receiving the last byte of its response. The official SDK
-/// waits ten seconds for the first byte, but creating an ENI may take longer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+/// The timeout from sending a request to receiving the last byte of its response. Some actions get
+/// longer; see [`answer_limit`].
+pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 /// The longest time for which an idle connection is reused. After that, the server may have closed
 /// it.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
@@ -45,6 +48,7 @@ pub(super) type Outgoing = Request<Full<Bytes>>;
 /// Sends HTTP requests, and keeps idle connections for reuse.
 pub(super) struct Transport {
     tls: TlsConnector,
+    proxy: Option<Proxy>,
     idle: Mutex<BTreeMap<Endpoint, Vec<IdleConnection>>>,
 }
 
@@ -62,6 +66,34 @@ pub(super) enum Failure {
     Unknown(String),
 }
 
+// === impl Failure ===
+
+impl Failure {
+    /// Converts the failure of a request for credentials or metadata into the error of the API call
+    /// that needed them. That call was never sent, even if this request may have been.
+    pub fn before_call(self, action: &'static str) -> Error {
+        let (Self::NotSent(why) | Self::Unknown(why)) = self;
+        Error::of(action, Cause::NotSent, why)
+    }
+}
+
+/// Returns how long to wait for an action's response. The API's metadata (`timeout_ms` in
+/// aliyun-openapi-meta) allows 32 s to create an ENI, 22 s to assign or unassign addresses, and
+/// 17 s to attach, detach or delete. Each limit adds 3 s for the network, because a call that Berth
+/// abandons has an unknown outcome, which takes much longer to resolve.
+pub(super) fn answer_limit(action: Option<Action>) -> Duration {
+    match action {
+        Some(Action::CreateNetworkInterface) => Duration::from_secs(35),
+        Some(
+            Action::AssignPrivateIpAddresses
+            | Action::UnassignPrivateIpAddresses
+            | Action::AssignIpv6Addresses
+            | Action::UnassignIpv6Addresses,
+        ) => Duration::from_secs(25),
+        _ => ANSWER_LIMIT,
+    }
+}
+
 // === impl Transport ===
 
 impl Transport {
@@ -69,7 +101,7 @@ impl Transport {
     ///
     /// # Errors
     /// Returns the TLS library's error message if it cannot be configured.
-    pub fn new(roots: RootCertStore) -> Result<Self, String> {
+    pub fn new(roots: RootCertStore, proxy: Option<Proxy>) -> Result<Self, String> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -78,6 +110,7 @@ impl Transport {
             .with_no_client_auth();
         Ok(Self {
             tls: TlsConnector::from(Arc::new(config)),
+            proxy,
             idle: Mutex::default(),
         })
     }
@@ -88,6 +121,7 @@ impl Transport {
         &self,
         endpoint: &Endpoint,
         mut request: Outgoing,
+        limit: Duration,
         still_wanted: &(dyn Fn() -> bool + Send + Sync),
     ) -> Result<Answer, Failure> {
         loop {
@@ -107,9 +141,9 @@ impl Transport {
                 ));
             }
             let exchange = exchange(&mut connection, request);
-            match timeout(ANSWER_LIMIT, exchange).await {
+            match timeout(limit, exchange).await {
                 Err(_) => {
-                    let seconds = ANSWER_LIMIT.as_secs();
+                    let seconds = limit.as_secs();
                     return Err(Failure::Unknown(format!("no response within {seconds} s")));
                 }
                 Ok(Ok(answer)) => {
@@ -131,13 +165,20 @@ impl Transport {
         if let Some(connection) = self.take_idle(endpoint) {
             return Ok((connection, false));
         }
+        let proxy = self.proxy.as_ref();
+        let proxy = proxy.filter(|proxy| proxy.is_used_for(endpoint));
         let not_sent = |why: String| {
-            Failure::NotSent(format!(
-                "cannot reach {endpoint}: {why}; if this persists, check DNS and the \
-            firewall"
-            ))
+            Failure::NotSent(match proxy {
+                Some(proxy) => format!(
+                    "cannot reach {endpoint} through the proxy {}: {why}; check HTTPS_PROXY, or add the host to NO_PROXY",
+                    proxy.endpoint
+                ),
+                None => format!(
+                    "cannot reach {endpoint}: {why}; if this persists, check DNS and the firewall"
+                ),
+            })
         };
-        let connected = timeout(CONNECT_LIMIT, self.connect(endpoint))
+        let connected = timeout(CONNECT_LIMIT, self.connect(endpoint, proxy))
             .await
             .unwrap_or_else(|_| {
                 let seconds = CONNECT_LIMIT.as_secs();
@@ -162,20 +203,63 @@ impl Transport {
         }
     }
 
-    async fn connect(&self, endpoint: &Endpoint) -> Result<SendRequest<Full<Bytes>>, String> {
+    async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        proxy: Option<&Proxy>,
+    ) -> Result<SendRequest<Full<Bytes>>, String> {
+        let first_hop = proxy.map_or(endpoint, |proxy| &proxy.endpoint);
         let describe = |error: std::io::Error| error.to_string();
-        let stream = TcpStream::connect((endpoint.host(), endpoint.port()))
+        let stream = TcpStream::connect((first_hop.host(), first_hop.port()))
             .await
             .map_err(describe)?;
         stream.set_nodelay(true).map_err(describe)?;
+        let mut stream = self.secure(Box::new(stream), first_hop).await?;
+        if let Some(proxy) = proxy {
+            let tunnel = open_tunnel(stream, proxy, endpoint).await?;
+            stream = self.secure(tunnel, endpoint).await?;
+        }
+        handshake(stream).await
+    }
+
+    /// Starts TLS on the stream if the endpoint uses it.
+    async fn secure(
+        &self,
+        stream: Box<dyn Stream>,
+        endpoint: &Endpoint,
+    ) -> Result<Box<dyn Stream>, String> {
         if !endpoint.is_tls() {
-            return handshake(Box::new(stream)).await;
+            return Ok(stream);
         }
         let name =
             ServerName::try_from(endpoint.host().to_owned()).map_err(|error| error.to_string())?;
-        let stream = self.tls.connect(name, stream).await.map_err(describe)?;
-        handshake(Box::new(stream)).await
+        let secured = self.tls.connect(name, stream).await;
+        Ok(Box::new(secured.map_err(|error| error.to_string())?))
     }
+}
+
+/// Asks the proxy at the other end of `stream` for a tunnel to the endpoint.
+async fn open_tunnel(
+    stream: Box<dyn Stream>,
+    proxy: &Proxy,
+    endpoint: &Endpoint,
+) -> Result<Box<dyn Stream>, String> {
+    let mut request = Request::connect(endpoint.authority()).header("host", endpoint.authority());
+    if let Some(authorization) = &proxy.authorization {
+        request = request.header("proxy-authorization", authorization);
+    }
+    let request = request.body(Full::default());
+    let request = request.map_err(|error| error.to_string())?;
+    let mut connection = handshake(stream).await?;
+    let response = connection.send_request(request).await;
+    let response = response.map_err(|error| chain(&error))?;
+    if !response.status().is_success() {
+        return Err(format!("it returned HTTP status {}", response.status()));
+    }
+    let tunnel = hyper::upgrade::on(response).await;
+    Ok(Box::new(TokioIo::new(
+        tunnel.map_err(|error| chain(&error))?,
+    )))
 }
 
 /// A plain TCP or TLS stream. One boxed type covers both, so that hyper's client code is compiled
@@ -189,7 +273,7 @@ async fn handshake(stream: Box<dyn Stream>) -> Result<SendRequest<Full<Bytes>>, 
     tokio::spawn(async move {
         // Ignore the connection's error here. Any request that is using the connection fails too,
         // and reports the error to its caller.
-        let _ = connection.await;
+        let _ = connection.with_upgrades().await;
     });
     Ok(sender)
 }

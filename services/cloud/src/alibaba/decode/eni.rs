@@ -1,11 +1,13 @@
 //! Converts the cloud's responses about ENIs and their addresses into Berth's types.
 
 use super::Unreadable;
+use super::items::{Flawed, Items};
 use super::read::{address, list, non_empty, optional, required};
 use crate::alibaba::documents::*;
-use crate::eni::{Eni, EniAttachment, EniKind, EniStatus};
+use crate::call::DescribeNetworkInterfaces;
+use crate::eni::{Eni, EniAttachment, EniKind, EniStatus, PartialEni};
 use crate::id::*;
-use crate::reply::{Body, Page};
+use crate::reply::{Body, EniPage};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::UNIX_EPOCH;
@@ -32,11 +34,19 @@ pub fn single(document: EniDocument) -> Result<Decoded, Unreadable> {
     Ok((call, Body::Eni(Box::new(eni(document)?))))
 }
 
-pub fn page(document: EnisDocument) -> Result<Decoded, Unreadable> {
+/// Decodes one page of ENIs. Berth finds its own ENIs by ID or by tags, so these must be complete.
+pub fn page(
+    document: EnisDocument,
+    filter: &DescribeNetworkInterfaces,
+) -> Result<Decoded, Unreadable> {
     let enis = list("NetworkInterfaceSets", document.network_interface_sets)?;
-    let items = enis.0.into_iter().map(eni);
-    let page = Page {
-        items: items.collect::<Result<_, _>>()?,
+    let items = Items::parse(enis.0, eni).require("NetworkInterfaceId", &filter.enis)?;
+    if let Some(item) = items.flawed.first().filter(|_| !filter.tags.is_empty()) {
+        return Err(item.reason.clone());
+    }
+    let page = EniPage {
+        items: items.parsed,
+        partial: items.flawed.into_iter().map(partial_eni).collect(),
         next: non_empty(document.next_token),
     };
     Ok((document.request_id, Body::Enis(page)))
@@ -110,6 +120,30 @@ fn eni(document: EniDocument) -> Result<Eni, Unreadable> {
         created_at_s: document.creation_time.as_deref().and_then(seconds),
         id,
     })
+}
+
+fn partial_eni(item: Flawed) -> PartialEni {
+    let document: EniDocument = item.readable_fields();
+    let ipv4 = document.private_ip_sets.0.into_iter();
+    let ipv6 = document.ipv6_sets.0.into_iter();
+    let addresses = ipv4
+        .map(|entry| entry.private_ip_address)
+        .chain([document.private_ip_address])
+        .chain(ipv6.map(|entry| entry.ipv6_address));
+    let prefixes = document.ipv4_prefix_sets.0.into_iter();
+    let prefixes = prefixes.chain(document.ipv6_prefix_sets.0);
+    PartialEni {
+        id: document.network_interface_id.unwrap_or_default(),
+        flaw: item.reason,
+        kind: EniKind::named(&document.kind.unwrap_or_default()).unwrap_or(EniKind::Other),
+        status: status(&document.status.unwrap_or_default()),
+        attachment: attachment(document.instance_id, document.attachment).unwrap_or_default(),
+        addresses: addresses.filter_map(|text| address(text).ok()).collect(),
+        prefixes: prefixes
+            .filter_map(|entry| address(entry.prefix).ok())
+            .collect(),
+        tags: document.tags.0.into_iter().filter_map(tag).collect(),
+    }
 }
 
 fn eips(document: &EniDocument) -> BTreeMap<IpAddr, String> {

@@ -2,6 +2,7 @@
 //! into Berth's types.
 
 use super::Unreadable;
+use super::items::Items;
 use super::read::{address, list, non_empty, number, optional, required};
 use crate::alibaba::documents::*;
 use crate::alibaba::product::ENI_QUOTA;
@@ -9,15 +10,17 @@ use crate::id::*;
 use crate::instance_type::InstanceTypeFacts;
 use crate::reply::{Body, Page};
 use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
+use ipnet::IpNet;
 
 /// A decoded response: the cloud's request ID, and the response's content.
 type Decoded = (Option<String>, Body);
 
+/// Decodes one page of instance types. A type without readable limits is skipped, so callers treat
+/// its limits as unknown.
 pub fn instance_types(document: InstanceTypesDocument) -> Result<Decoded, Unreadable> {
     let types = list("InstanceTypes", document.instance_types)?;
-    let items = types.0.into_iter().map(instance_type);
     let page = Page {
-        items: items.collect::<Result<_, _>>()?,
+        items: Items::parse(types.0, instance_type).parsed,
         next: non_empty(document.next_token),
     };
     Ok((document.request_id, Body::InstanceTypes(page)))
@@ -39,13 +42,13 @@ fn instance_type(document: InstanceTypeDocument) -> Result<InstanceTypeFacts, Un
     })
 }
 
-pub fn instances(document: InstancesDocument) -> Result<Decoded, Unreadable> {
-    let instances = list("Instances", document.instances)?
-        .0
-        .into_iter()
-        .map(instance)
-        .collect::<Result<_, _>>()?;
-    Ok((document.request_id, Body::Instances(instances)))
+pub fn instances(
+    document: InstancesDocument,
+    requested: &[InstanceId],
+) -> Result<Decoded, Unreadable> {
+    let instances = list("Instances", document.instances)?;
+    let items = Items::parse(instances.0, instance).require("InstanceId", requested)?;
+    Ok((document.request_id, Body::Instances(items.parsed)))
 }
 
 fn instance(document: InstanceDocument) -> Result<Instance, Unreadable> {
@@ -66,11 +69,14 @@ fn instance(document: InstanceDocument) -> Result<Instance, Unreadable> {
     })
 }
 
-pub fn security_groups(document: SecurityGroupsDocument) -> Result<Decoded, Unreadable> {
+pub fn security_groups(
+    document: SecurityGroupsDocument,
+    requested: &[SecurityGroupId],
+) -> Result<Decoded, Unreadable> {
     let groups = list("SecurityGroups", document.security_groups)?;
-    let items = groups.0.into_iter().map(security_group);
+    let items = Items::parse(groups.0, security_group).require("SecurityGroupId", requested)?;
     let page = Page {
-        items: items.collect::<Result<_, _>>()?,
+        items: items.parsed,
         next: non_empty(document.next_token),
     };
     Ok((document.request_id, Body::SecurityGroups(page)))
@@ -104,12 +110,15 @@ pub fn eni_quota(document: AccountAttributesDocument) -> Result<Decoded, Unreada
     Ok((document.request_id, Body::EniQuota(quota)))
 }
 
-pub fn vswitches(document: VSwitchesDocument) -> Result<Decoded, Unreadable> {
+pub fn vswitches(
+    document: VSwitchesDocument,
+    requested: &[CloudVSwitchId],
+) -> Result<Decoded, Unreadable> {
     let next = next_page(&document);
     let vswitches = list("VSwitches", document.vswitches)?;
-    let items = vswitches.0.into_iter().map(vswitch);
+    let items = Items::parse(vswitches.0, vswitch).require("VSwitchId", requested)?;
     let page = Page {
-        items: items.collect::<Result<_, _>>()?,
+        items: items.parsed,
         next,
     };
     Ok((document.request_id, Body::VSwitches(page)))
@@ -131,7 +140,7 @@ fn vswitch(document: VSwitchDocument) -> Result<CloudVSwitch, Unreadable> {
         name: document.vswitch_name.unwrap_or_default(),
         vpc: required("VpcId", document.vpc_id, VpcId::new)?,
         zone: required("ZoneId", document.zone_id, ZoneId::new)?,
-        cidr: cidr.ok_or("CidrBlock is missing")?,
+        cidr: cidr.ok_or("the vSwitch has no IPv4 CIDR, so Berth cannot use it")?,
         ipv6_cidr: non_empty(document.ipv6_cidr_block),
         available: number(
             "AvailableIpAddressCount",
@@ -141,13 +150,17 @@ fn vswitch(document: VSwitchDocument) -> Result<CloudVSwitch, Unreadable> {
 }
 
 pub fn reservations(document: ReservationsDocument) -> Result<Decoded, Unreadable> {
-    let all = document.reservations.into_iter().flatten();
-    let current = all.filter(|reservation| reservation.status.as_deref() != Some("Released"));
+    let all = document.reservations.unwrap_or_default();
+    let blocks = Items::parse(all, reserved_block).parsed;
     let page = Page {
-        items: current
-            .map(|reservation| address(reservation.cidr))
-            .collect::<Result<_, _>>()?,
+        items: blocks.into_iter().flatten().collect(),
         next: non_empty(document.next_token),
     };
     Ok((document.request_id, Body::Reservations(page)))
+}
+
+/// Returns a reservation's CIDR block, or `None` if the reservation was released.
+fn reserved_block(document: ReservationDocument) -> Result<Option<IpNet>, Unreadable> {
+    let is_current = document.status.as_deref() != Some("Released");
+    is_current.then(|| address(document.cidr)).transpose()
 }

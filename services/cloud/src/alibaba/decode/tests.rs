@@ -1,9 +1,26 @@
 //! Answers that are wrong, or not the cloud's. What the right ones say is read beside the simulator, in `tests/cloud-sim`.
 
-use super::{Answer, decode};
-use crate::call::Action;
-use crate::error::Cause;
-use crate::reply::Body;
+use super::Answer;
+use crate::alibaba::encode::tests::calls::called;
+use crate::call::{Action, Call, DescribeNetworkInterfaces, DescribeVSwitches};
+use crate::conductor::tags_of_cluster;
+use crate::error::{Cause, Error};
+use crate::id::{CloudVSwitchId, EniId, InstanceId};
+use crate::reply::{Body, Reply};
+use serde_json::{Value, json};
+
+/// Decodes the answer to a sample call of this action.
+fn decode(action: Action, answer: &Answer) -> Result<Reply, Error> {
+    let mut calls = called().into_iter().map(|(.., call)| call);
+    let call = calls.find(|call| call.action() == action).unwrap();
+    super::decode(&call, answer)
+}
+
+/// Decodes a successful answer whose list `name` has these items.
+fn decode_list(call: &Call, name: &str, items: &[&Value]) -> Result<Body, Error> {
+    let body = json!({name: {"Item": items}}).to_string();
+    super::decode(call, &answer(200, &body)).map(|reply| reply.body)
+}
 
 fn answer(status: u16, body: &str) -> Answer {
     Answer {
@@ -64,10 +81,7 @@ fn an_unreadable_success_is_unknown() {
             Action::AssignPrivateIpAddresses,
             r#"{"AssignedPrivateIpAddressesSet":7}"#,
         ),
-        (
-            Action::DescribeNetworkInterfaces,
-            r#"{"NetworkInterfaceSets":{"NetworkInterfaceSet":[{}]}}"#,
-        ),
+        (Action::DescribeNetworkInterfaceAttribute, "{}"),
     ] {
         let error = decode(action, &answer(200, body)).unwrap_err();
         assert_eq!(error.cause, Cause::Unknown, "{body}");
@@ -87,4 +101,84 @@ fn a_success_without_an_eni_stays_open() {
     );
     let cause = error.unwrap_err().cause;
     assert!(!cause.is_certain(), "{cause:?}");
+}
+
+/// Promise: an odd ENI fails only a list that requests it by ID or tags. Other lists keep the
+/// remaining ENIs, and the odd one's addresses and instance.
+#[test]
+fn an_odd_eni_fails_only_a_list_that_names_it() {
+    let usual = json!({"NetworkInterfaceId": "eni-usual", "VSwitchId": "vsw-1", "ZoneId": "a",
+        "PrivateIpAddress": "10.0.0.1", "InstanceId": "i-1",
+        "Ipv6Sets": {"Ipv6Set": [{"Ipv6Address": "2001:db8::1"}]}});
+    let list = |filter, items: &[&Value]| {
+        let call = Call::DescribeNetworkInterfaces(filter);
+        decode_list(&call, "NetworkInterfaceSets", items)
+    };
+    let by_id = |id| DescribeNetworkInterfaces {
+        enis: vec![EniId::new(id).unwrap()],
+        ..Default::default()
+    };
+    let by_tags = DescribeNetworkInterfaces {
+        tags: tags_of_cluster("test"),
+        ..Default::default()
+    };
+    for (field, value) in [
+        ("PrivateIpAddress", Value::Null),
+        ("PrivateIpAddress", json!("unknown")),
+        ("VSwitchId", json!("")),
+        ("ZoneId", Value::Null),
+        ("Description", json!(7)),
+        ("Tags", json!([])),
+    ] {
+        let mut odd = usual.clone();
+        odd["NetworkInterfaceId"] = json!("eni-odd");
+        odd[field] = value;
+        for filter in [DescribeNetworkInterfaces::default(), by_id("eni-usual")] {
+            let Ok(Body::Enis(page)) = list(filter, &[&odd, &usual]) else {
+                panic!("{field} fails the list");
+            };
+            assert_eq!((page.items.len(), page.partial.len()), (1, 1), "{field}");
+            let partial = &page.partial[0];
+            assert!(partial.addresses.contains(&"2001:db8::1".parse().unwrap()));
+            assert_eq!(partial.attachment, page.items[0].attachment);
+        }
+        let error = list(by_id("eni-odd"), &[&odd]).unwrap_err();
+        assert!(error.message.contains("eni-odd"), "{error}");
+        assert!(list(by_tags.clone(), &[&odd]).is_err(), "{field}");
+    }
+    assert!(list(Default::default(), &[&Value::Null, &json!({})]).is_ok());
+}
+
+/// Promise: an odd vSwitch, instance type or reservation is skipped. A vSwitch or instance that was
+/// requested by ID fails the call instead, so that it does not look deleted.
+#[test]
+fn other_odd_items_are_skipped_unless_named() {
+    let usual = json!({"VSwitchId": "vsw-usual", "VpcId": "vpc-1", "ZoneId": "a",
+        "CidrBlock": "10.0.0.0/24", "AvailableIpAddressCount": 9});
+    let ipv6_only = json!({"VSwitchId": "vsw-odd", "VpcId": "vpc-1", "ZoneId": "a"});
+    let vswitches = |id: &str| {
+        let call = Call::DescribeVSwitches(DescribeVSwitches {
+            vswitch: CloudVSwitchId::new(id),
+            ..Default::default()
+        });
+        decode_list(&call, "VSwitches", &[&ipv6_only, &usual])
+    };
+    assert!(matches!(vswitches(""), Ok(Body::VSwitches(page)) if page.items.len() == 1));
+    let error = vswitches("vsw-odd").unwrap_err();
+    assert!(error.message.contains("vsw-odd: the vSwitch has no IPv4"));
+
+    let instances = vec![InstanceId::new("i-1").unwrap()];
+    let call = Call::DescribeInstances { instances };
+    assert!(decode_list(&call, "Instances", &[&json!({"InstanceId": "i-2"})]).is_ok());
+    for odd in [json!({"InstanceId": "i-1"}), json!({})] {
+        assert!(decode_list(&call, "Instances", &[&odd]).is_err());
+    }
+
+    let types = r#"{"InstanceTypes":{"InstanceType":[{"InstanceTypeId":"ecs.odd"},
+        {"InstanceTypeId":"ecs.usual","EniQuantity":3,"EniPrivateIpAddressQuantity":6}]}}"#;
+    let reply = decode(Action::DescribeInstanceTypes, &answer(200, types)).unwrap();
+    assert!(matches!(reply.body, Body::InstanceTypes(page) if page.items.len() == 1));
+    let blocks = r#"{"VSwitchCidrReservations":[{},{"VSwitchCidrReservationCidr":"10.0.0.0/28"}]}"#;
+    let reply = decode(Action::ListVSwitchCidrReservations, &answer(200, blocks)).unwrap();
+    assert!(matches!(reply.body, Body::Reservations(page) if page.items.len() == 1));
 }

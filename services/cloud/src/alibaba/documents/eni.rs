@@ -1,6 +1,6 @@
 //! The JSON structures of responses about ENIs and their addresses.
 
-use super::Nested;
+use super::{Nested, RawItem};
 use serde::Deserialize;
 
 /// An ENI. It is an item in the response to `DescribeNetworkInterfaces`, and the whole response to
@@ -86,7 +86,7 @@ pub struct TagDocument {
 #[serde(rename_all = "PascalCase", default)]
 pub struct EnisDocument {
     pub request_id: Option<String>,
-    pub network_interface_sets: Option<Nested<EniDocument>>,
+    pub network_interface_sets: Option<Nested<RawItem>>,
     pub next_token: Option<String>,
 }
 

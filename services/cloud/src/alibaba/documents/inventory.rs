@@ -1,6 +1,6 @@
 //! The JSON structures of responses about instance types, instances, security groups and vSwitches.
 
-use super::Nested;
+use super::{Nested, RawItem};
 use serde::Deserialize;
 
 /// The response to `DescribeInstanceTypes`.
@@ -8,7 +8,7 @@ use serde::Deserialize;
 #[serde(rename_all = "PascalCase", default)]
 pub struct InstanceTypesDocument {
     pub request_id: Option<String>,
-    pub instance_types: Option<Nested<InstanceTypeDocument>>,
+    pub instance_types: Option<Nested<RawItem>>,
     pub next_token: Option<String>,
 }
 
@@ -29,7 +29,7 @@ pub struct InstanceTypeDocument {
 #[serde(rename_all = "PascalCase", default)]
 pub struct InstancesDocument {
     pub request_id: Option<String>,
-    pub instances: Option<Nested<InstanceDocument>>,
+    pub instances: Option<Nested<RawItem>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -55,7 +55,7 @@ pub struct VpcAttributesDocument {
 #[serde(rename_all = "PascalCase", default)]
 pub struct SecurityGroupsDocument {
     pub request_id: Option<String>,
-    pub security_groups: Option<Nested<SecurityGroupDocument>>,
+    pub security_groups: Option<Nested<RawItem>>,
     pub next_token: Option<String>,
 }
 
@@ -96,7 +96,7 @@ pub struct AttributeValueDocument {
 pub struct VSwitchesDocument {
     pub request_id: Option<String>,
     #[serde(rename = "VSwitches")]
-    pub vswitches: Option<Nested<VSwitchDocument>>,
+    pub vswitches: Option<Nested<RawItem>>,
     pub page_number: Option<u32>,
     pub page_size: Option<u32>,
     pub total_count: Option<u32>,
@@ -122,7 +122,7 @@ pub struct VSwitchDocument {
 pub struct ReservationsDocument {
     pub request_id: Option<String>,
     #[serde(rename = "VSwitchCidrReservations")]
-    pub reservations: Option<Vec<ReservationDocument>>,
+    pub reservations: Option<Vec<RawItem>>,
     pub next_token: Option<String>,
 }
 

@@ -1,6 +1,6 @@
 //! Every call against what the official SDK writes for the same.
 
-mod calls;
+pub mod calls;
 
 use super::encode;
 use crate::call::{Action, Call};

@@ -3,7 +3,7 @@
 
 use berth_cloud::call::{DescribeNetworkInterfaces, ENIS_PER_CALL};
 use berth_cloud::conductor::{EniQuery, URGENT_POLL_EVERY_MS};
-use berth_cloud::eni::Eni;
+use berth_cloud::eni::{Eni, PartialEni};
 use berth_cloud::id::EniId;
 use berth_domain::id::JobId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +47,8 @@ pub(super) struct DescribeInFlight {
     pub jobs: BTreeSet<JobId>,
     /// The ENIs from the pages received so far.
     pub enis: Vec<Eni>,
+    /// The ENIs of other users on those pages that could be read only in part.
+    pub partial: Vec<PartialEni>,
 }
 
 // === impl DescribeBatch ===
@@ -109,6 +111,7 @@ impl DescribeInFlight {
             call,
             jobs,
             enis: Vec::new(),
+            partial: Vec::new(),
         }
     }
 }

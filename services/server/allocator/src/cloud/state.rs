@@ -9,6 +9,7 @@
 mod answers;
 mod audit;
 mod departures;
+mod failing;
 mod gate;
 mod groups;
 mod inventory;
@@ -25,6 +26,7 @@ mod survey;
 mod types;
 mod withheld;
 
+pub use failing::FailingList;
 pub use notices::SlowJob;
 
 use super::compare::{Audit, Harm};
@@ -46,6 +48,7 @@ use berth_domain::ledger::CloudGate;
 use berth_domain::row::{Cause, Cluster, Eni, Node, NodePool, Step};
 use berthd_replica::journal::LedgerClock;
 use departures::Departures;
+use failing::FailingLists;
 use inventory::Inventories;
 use machines::Machines;
 use repairs::Repairs;
@@ -126,6 +129,8 @@ pub struct Observation {
     /// The running pods that the last audit found to be affected by changes in the cloud.
     pub harms: Vec<Harm>,
     pub slow_jobs: Vec<SlowJob>,
+    /// The periodic lists that the cloud keeps failing to deliver.
+    pub failing_lists: Vec<FailingList>,
     /// The instances whose agents have not reported since this cluster was recovered. They prevent
     /// the cluster from taking control of all its ENIs. `None` if the [`CloudGate`] is already
     /// open, or if no audit has finished yet.
@@ -186,6 +191,7 @@ pub struct CloudState {
     audits: Audits,
     withheld: withheld::Withheld,
     inventories: Inventories,
+    failing_lists: FailingLists,
     repairs: Repairs,
     types: Types,
     /// The time of the next query for the security groups of nodes whose groups are not yet in the
@@ -269,6 +275,7 @@ impl CloudState {
             audits: Audits::new(from_ms),
             withheld: Default::default(),
             inventories: Inventories::new(from_ms, instance_types.clone()),
+            failing_lists: FailingLists::default(),
             repairs: Repairs::default(),
             types: Types::new(makes_enis.then_some(instance_types)),
             groups_due_ms: None,
@@ -357,6 +364,7 @@ impl CloudState {
     /// Queues the periodic checks that are due, sends the calls that the rate limiter allows, and
     /// schedules the next wake-up.
     fn send(&mut self, now_ms: u64, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
+        self.failing_lists.forget_expired(now_ms);
         self.audit(now_ms, troubles);
         self.take_inventory(now_ms);
         self.repair(now_ms, troubles, out);
@@ -477,6 +485,7 @@ impl CloudState {
     pub fn observe_in_detail(&mut self) -> Observation {
         let mut observed = self.observe();
         observed.gate_blockers = self.gate_blockers();
+        observed.failing_lists = self.failing_lists.lasting().cloned().collect();
         observed.harms = self.audits.harms();
         for (action, count) in &self.calls {
             let per_minute = self.budget.per_minute(*action);

@@ -565,7 +565,7 @@ impl World {
             status: answer.status,
             body: answer.body.to_string().into_bytes(),
         };
-        decode(call.action(), &answer)
+        decode(call, &answer)
     }
 }
 

@@ -1,11 +1,15 @@
 //! Determines the source of credentials from environment variables.
 
-use super::{Base, Key, Oidc, Role, Source};
+use super::{Base, CredentialsUri, Key, Oidc, Role, Source, profile};
 
 /// The error for an environment that specifies no credentials, or incomplete ones.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct NoCredentials(&'static str);
+pub struct NoCredentials(pub(super) String);
+
+/// Reads environment variables. An empty variable counts as unset.
+#[derive(Clone, Copy)]
+pub(super) struct Variables<'a>(&'a dyn Fn(&str) -> Option<String>);
 
 // === impl Source ===
 
@@ -18,11 +22,11 @@ impl Source {
     /// 2. The role of the pod's service account (RRSA): `ALIBABA_CLOUD_OIDC_PROVIDER_ARN`,
     ///    `ALIBABA_CLOUD_OIDC_TOKEN_FILE` and `ALIBABA_CLOUD_ROLE_ARN`, as the cluster's webhook
     ///    sets them.
-    /// 3. The instance's RAM role. `ALIBABA_CLOUD_ECS_METADATA` may give its name.
-    ///    `ALIBABA_CLOUD_IMDSV1_DISABLED=true` forbids requests without a token, and
-    ///    `ALIBABA_CLOUD_ECS_METADATA_DISABLED=true` disables this source.
+    /// 3. A profile in `~/.aliyun/config.json` or `~/.alibabacloud/credentials`.
+    /// 4. The instance's RAM role, unless `ALIBABA_CLOUD_ECS_METADATA_DISABLED` is true.
+    /// 5. The service at `ALIBABA_CLOUD_CREDENTIALS_URI`, if the instance has no role.
     ///
-    /// In the first and third case, `ALIBABA_CLOUD_ROLE_ARN` names a further role to assume.
+    /// Except in the second case, `ALIBABA_CLOUD_ROLE_ARN` names a further role to assume.
     /// `ALIBABA_CLOUD_ROLE_SESSION_NAME` sets the session name.
     ///
     /// # Errors
@@ -31,61 +35,97 @@ impl Source {
     pub fn from_environment(
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, NoCredentials> {
-        let non_empty = |name: &str| variable(name).filter(|text| !text.is_empty());
-        let is_on =
-            |name: &str| non_empty(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        let session = non_empty("ALIBABA_CLOUD_ROLE_SESSION_NAME");
-        let role = non_empty("ALIBABA_CLOUD_ROLE_ARN").map(|arn| Role {
-            arn,
-            session: session.unwrap_or_else(|| "berth".to_owned()),
-        });
-        let id = non_empty("ALIBABA_CLOUD_ACCESS_KEY_ID");
-        let account = (
-            non_empty("ALIBABA_CLOUD_OIDC_PROVIDER_ARN"),
-            non_empty("ALIBABA_CLOUD_OIDC_TOKEN_FILE"),
-        );
-        let base = match (id, non_empty("ALIBABA_CLOUD_ACCESS_KEY_SECRET")) {
-            (Some(id), Some(secret)) => Base::Given(Key {
+        let variables = Variables(variable);
+        let source = if let Some(key) = variables.key()? {
+            Base::Given(key).into()
+        } else if let Some(oidc) = variables.service_account()? {
+            return Ok(Base::ServiceAccount(oidc).into());
+        } else if let Some(source) = profile::source(variables)? {
+            source
+        } else {
+            variables.machine_or_uri()?
+        };
+        Ok(source.assuming(variables.role()))
+    }
+}
+
+// === impl Variables ===
+
+impl Variables<'_> {
+    pub fn get(self, name: &str) -> Option<String> {
+        self.0(name).filter(|text| !text.is_empty())
+    }
+
+    pub fn is_on(self, name: &str) -> bool {
+        self.get(name)
+            .is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns the instance's RAM role as a source, or `None` if that source is disabled.
+    pub fn machine(self, role: Option<String>) -> Option<Base> {
+        (!self.is_on("ALIBABA_CLOUD_ECS_METADATA_DISABLED")).then(|| Base::Machine {
+            role: role.or_else(|| self.get("ALIBABA_CLOUD_ECS_METADATA")),
+            allow_imdsv1: !self.is_on("ALIBABA_CLOUD_IMDSV1_DISABLED"),
+        })
+    }
+
+    fn role(self) -> Option<Role> {
+        let arn = self.get("ALIBABA_CLOUD_ROLE_ARN")?;
+        Some(Role::new(arn, self.get("ALIBABA_CLOUD_ROLE_SESSION_NAME")))
+    }
+
+    fn key(self) -> Result<Option<Key>, NoCredentials> {
+        let id = self.get("ALIBABA_CLOUD_ACCESS_KEY_ID");
+        match (id, self.get("ALIBABA_CLOUD_ACCESS_KEY_SECRET")) {
+            (None, None) => Ok(None),
+            (Some(id), Some(secret)) => Ok(Some(Key {
                 id,
                 secret,
-                security_token: non_empty("ALIBABA_CLOUD_SECURITY_TOKEN"),
+                security_token: self.get("ALIBABA_CLOUD_SECURITY_TOKEN"),
                 expires_at: None,
-            }),
-            (None, None) if account != (None, None) => {
-                let (Some(provider), Some(token_file), Some(role)) = (account.0, account.1, role)
-                else {
-                    return Err(NoCredentials(
-                        "incomplete RRSA credentials: ALIBABA_CLOUD_ROLE_ARN, ALIBABA_CLOUD_OIDC_PROVIDER_ARN and \
-                         ALIBABA_CLOUD_OIDC_TOKEN_FILE must be set together",
-                    ));
-                };
-                let oidc = Oidc {
-                    role,
-                    provider,
-                    token_file,
-                };
-                return Ok(Self {
-                    base: Base::ServiceAccount(oidc),
-                    role: None,
-                });
-            }
-            (None, None) if is_on("ALIBABA_CLOUD_ECS_METADATA_DISABLED") => {
-                return Err(NoCredentials(
-                    "no credentials: set ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET, or unset \
-                     ALIBABA_CLOUD_ECS_METADATA_DISABLED to use the instance's RAM role",
-                ));
-            }
-            (None, None) => Base::Machine {
-                role: non_empty("ALIBABA_CLOUD_ECS_METADATA"),
-                allow_imdsv1: !is_on("ALIBABA_CLOUD_IMDSV1_DISABLED"),
-            },
-            (None, Some(_)) | (Some(_), None) => {
-                return Err(NoCredentials(
-                    "incomplete access key: ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET must be set together",
-                ));
-            }
+            })),
+            _ => Err(NoCredentials(
+                "incomplete access key: ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET must be set together".into(),
+            )),
+        }
+    }
+
+    fn service_account(self) -> Result<Option<Oidc>, NoCredentials> {
+        let provider = self.get("ALIBABA_CLOUD_OIDC_PROVIDER_ARN");
+        let token_file = self.get("ALIBABA_CLOUD_OIDC_TOKEN_FILE");
+        match (provider, token_file, self.role()) {
+            (None, None, _) => Ok(None),
+            (Some(provider), Some(token_file), Some(role)) => Ok(Some(Oidc {
+                role,
+                provider,
+                token_file,
+            })),
+            _ => Err(NoCredentials(
+                "incomplete RRSA credentials: ALIBABA_CLOUD_ROLE_ARN, ALIBABA_CLOUD_OIDC_PROVIDER_ARN and \
+                 ALIBABA_CLOUD_OIDC_TOKEN_FILE must be set together".into(),
+            )),
+        }
+    }
+
+    fn machine_or_uri(self) -> Result<Source, NoCredentials> {
+        let parse = |text: String| {
+            CredentialsUri::parse(&text).map(Base::Uri).ok_or_else(|| {
+                NoCredentials("ALIBABA_CLOUD_CREDENTIALS_URI is invalid; set it to a URL such as http://127.0.0.1:8080/key".into())
+            })
         };
-        Ok(Self { base, role })
+        let uri = self.get("ALIBABA_CLOUD_CREDENTIALS_URI");
+        let uri = uri.map(parse).transpose()?;
+        let mut bases = self.machine(None).into_iter().chain(uri);
+        let base = bases.next().ok_or_else(|| {
+            NoCredentials(
+                "no credentials: set ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET, or unset \
+                 ALIBABA_CLOUD_ECS_METADATA_DISABLED to use the instance's RAM role".into(),
+            )
+        })?;
+        Ok(Source {
+            fallback: bases.next(),
+            ..base.into()
+        })
     }
 }
 
@@ -119,7 +159,7 @@ mod tests {
             }
         );
         let assumed = source(&[ID, SECRET, ("+ALIBABA_CLOUD_ROLE_ARN", "acs:x")]).unwrap();
-        assert_eq!(assumed.role.unwrap().session, "berth");
+        assert_eq!(assumed.roles[0].session, "berth");
         assert!(source(&[ID]).is_err() && source(&[SECRET]).is_err());
         assert!(source(&[("+ALIBABA_CLOUD_ECS_METADATA_DISABLED", "true")]).is_err());
     }
@@ -135,15 +175,12 @@ mod tests {
             ("+ALIBABA_CLOUD_ROLE_SESSION_NAME", "s"),
         ];
         let oidc = Oidc {
-            role: Role {
-                arn: "acs:r".into(),
-                session: "s".into(),
-            },
+            role: Role::new("acs:r".into(), Some("s".into())),
             provider: "acs:p".into(),
             token_file: "/t".into(),
         };
         let found = source(&ALL).unwrap();
-        assert_eq!((found.base, found.role), (Base::ServiceAccount(oidc), None));
+        assert_eq!(found, Base::ServiceAccount(oidc).into());
         for missing in 0..3 {
             let mut some = ALL.to_vec();
             some.remove(missing);

@@ -1,36 +1,21 @@
 //! Gets the credentials of a Kubernetes service account's RAM role (RRSA), by exchanging its OIDC
 //! token through `AssumeRoleWithOIDC` (STS 2015-04-01).
 
-use std::io::{self, Read};
-
-use super::super::transport::{Failure, Outgoing};
+use super::super::transport::Outgoing;
 use super::super::{Client, METHOD};
 use super::role::{self, DURATION_S};
-use super::{Key, Oidc};
+use super::{Key, Oidc, read_small_file};
 use crate::alibaba::parameters::Parameters;
 use crate::alibaba::product::Product;
 use crate::error::{Cause, Error};
 
 const ACTION: &str = "AssumeRoleWithOIDC";
 
-/// Reads the token file. The size is limited to 1 MiB, because the path could be a device or pipe
-/// that never ends.
-fn read_token(path: &str) -> io::Result<String> {
-    let mut file = std::fs::File::open(path)?.take(1 << 20);
-    let token = io::read_to_string(&mut file)?;
-    if file.limit() == 0 {
-        return Err(io::Error::other(
-            "the file has 1 MiB or more; check that it is the token",
-        ));
-    }
-    Ok(token)
-}
-
 /// Returns credentials for the role that are valid for one hour. The token file is read each time,
 /// because the kubelet replaces it before the token expires.
 pub(super) async fn assume_role(client: &Client, oidc: &Oidc) -> Result<Key, Error> {
     let path = &oidc.token_file;
-    let token = read_token(path).map_err(|error| {
+    let token = read_small_file(path).map_err(|error| {
         let message = format!("ALIBABA_CLOUD_OIDC_TOKEN_FILE {path}: {error}");
         Error::of(ACTION, Cause::Credentials, message)
     })?;
@@ -39,21 +24,12 @@ pub(super) async fn assume_role(client: &Client, oidc: &Oidc) -> Result<Key, Err
     form.set("OIDCProviderArn", &oidc.provider);
     form.set("OIDCToken", token.trim());
     form.set("RoleSessionName", &oidc.role.session);
+    form.set_if_some("Policy", oidc.role.policy.as_ref());
     form.set("DurationSeconds", DURATION_S);
     let endpoint = client.inner.endpoints.of(Product::Sts);
     let request = request(client, endpoint.host_header(), &form)?;
-    let answer =
-        client
-            .exchange(endpoint, request, &|| true)
-            .await
-            .map_err(|failure| match failure {
-                // Report `NotSent` even if the outcome of this request is unknown. What matters to
-                // the caller is its own API call, which needed these credentials and was never
-                // sent.
-                Failure::NotSent(why) | Failure::Unknown(why) => {
-                    Error::of(ACTION, Cause::NotSent, why)
-                }
-            })?;
+    let answer = client.exchange(endpoint, request).await;
+    let answer = answer.map_err(|failure| failure.before_call(ACTION))?;
     role::key(ACTION, &answer)
 }
 

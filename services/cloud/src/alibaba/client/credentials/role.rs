@@ -24,6 +24,8 @@ pub(super) async fn assume_role(client: &Client, base: &Key, role: &Role) -> Res
     let mut parameters = Parameters::default();
     parameters.set("RoleArn", &role.arn);
     parameters.set("RoleSessionName", &role.session);
+    parameters.set_if_some("Policy", role.policy.as_ref());
+    parameters.set_if_some("ExternalId", role.external_id.as_ref());
     parameters.set("DurationSeconds", DURATION_S);
     let request = Request {
         product: Product::Sts,

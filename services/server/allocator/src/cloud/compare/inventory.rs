@@ -21,9 +21,9 @@ pub struct Inventory {
     pub vswitches: BTreeMap<String, Option<CloudVSwitch>>,
     pub instances: BTreeMap<String, Option<Instance>>,
     pub groups: BTreeMap<String, Option<CloudGroup>>,
-    /// The API actions that Berth's credentials are not allowed to call, each with the cloud's
-    /// error message.
-    pub forbidden: BTreeMap<&'static str, String>,
+    /// The API actions of the periodic lists that are forbidden or keep failing, each with an error
+    /// message.
+    pub unchecked: BTreeMap<&'static str, String>,
 }
 
 impl Inventory {
@@ -62,8 +62,8 @@ pub(super) fn differences(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
         own.iter()
             .filter_map(|(id, user)| security_group_difference(audit, id, user)),
     );
-    let forbidden = audit.inventory.forbidden.iter();
-    found.extend(forbidden.map(|(action, why)| of_resource(Kind::Unchecked, action, why.clone())));
+    let unchecked = audit.inventory.unchecked.iter();
+    found.extend(unchecked.map(|(action, why)| of_resource(Kind::Unchecked, action, why.clone())));
     found
 }
 

@@ -35,8 +35,8 @@ pub enum Kind {
     /// A node's instance no longer exists, or has a different type or zone than the node was
     /// registered with.
     Instance,
-    /// Something could not be checked, because Berth's credentials do not permit an API call that
-    /// the audit needs.
+    /// Something could not be checked, because a list that the comparison needs is forbidden or
+    /// keeps failing.
     Unchecked,
 }
 
@@ -118,7 +118,10 @@ impl Kind {
                 "drain the node and run `berthctl node remove NODE --confirmed-dead`; if the instance still exists, register it again. \
                  Until then, a resized node has the smaller of its two capacities"
             }
-            Self::Unchecked => "allow this action in the RAM policy of Berth's credentials",
+            Self::Unchecked => {
+                "if the action is forbidden, allow it in the RAM policy of Berth's credentials. Otherwise, run `berthctl cloud \
+                 preflight`, and inspect any resource that the error names. Berth repeats the call by itself"
+            }
             Self::Lost => {
                 "unassign the address from its new owner in the cloud console so that Berth can take it back, or delete the claim \
                  so that its pod gets another address. If that owner is listed as an orphan, `berthctl eni adopt ENI` is enough"

@@ -1,8 +1,10 @@
 //! Handles the results of cloud API calls, and the results of the cloud jobs' progress reports to
 //! the ledger.
 
+use super::failing::OWN_ENIS;
 use super::{CloudRequest, CloudState, Effect, NO_OWNER};
 use crate::cloud::describe_batch::DescribeInFlight;
+use crate::periods::PERIODS;
 use crate::term::CloudErrors;
 use berth_cloud::budget::{CallOutcome, Lane, Ticket};
 use berth_cloud::call::Action;
@@ -34,8 +36,27 @@ impl CloudState {
         if troubles.outage().is_some() && self.conducting.is_empty() {
             self.audits.probe_soon(now_ms);
         }
+        let answer = answer.and_then(|reply| self.require_own_enis(reply));
         self.deliver(request, answer, now_ms, troubles, out);
         self.send(now_ms, troubles, out);
+    }
+
+    /// Fails if a list contains one of this cluster's ENIs that could be read only in part. A job
+    /// would otherwise take that ENI for deleted, and a scan would take its addresses for foreign.
+    fn require_own_enis(&self, reply: Reply) -> Result<Reply, Error> {
+        if let Body::Enis(page) = &reply.body
+            && !page.partial.is_empty()
+        {
+            let known = self.known_ids();
+            let mut partial = page.partial.iter();
+            if let Some(eni) =
+                partial.find(|eni| known.contains(eni.id.as_str()) || self.are_our_tags(&eni.tags))
+            {
+                let action = Action::DescribeNetworkInterfaces.name();
+                return Err(Error::of(action, Cause::Unknown, &eni.flaw));
+            }
+        }
+        Ok(reply)
     }
 
     /// Passes the result of a call to the job or periodic check that requested it.
@@ -86,16 +107,23 @@ impl CloudState {
                     }
                     self.note_eips(troubles, out);
                 }
-                _ => self.audits.record_failure(),
+                other => {
+                    let error = other.err().unwrap_or_else(unexpected_response_error);
+                    self.failing_lists
+                        .record_failure(OWN_ENIS, &error, &PERIODS.audit, now_ms);
+                    self.audits.record_failure();
+                }
             },
-            CloudRequest::Survey(list) => self.on_survey_page(list, answer, troubles, out),
+            CloudRequest::Survey(list) => self.on_survey_page(list, answer, now_ms, troubles, out),
             CloudRequest::Machines(checking) => {
                 self.on_instances_checked(&checking, answer, troubles)
             }
             CloudRequest::Call(ask) => ask.1.answer(Some(answer.map(|reply| reply.body))),
             // Ignore the result. The next audit shows whether the ENI was removed.
             CloudRequest::Remove(_) => {}
-            CloudRequest::Inventory(call, others) => self.on_inventory(*call, others, answer, out),
+            CloudRequest::Inventory(call, others) => {
+                self.on_inventory(*call, others, answer, now_ms, out)
+            }
             CloudRequest::Repair(eni, _) => {
                 self.on_repaired(eni, answer.err(), now_ms, troubles, out)
             }
@@ -132,12 +160,13 @@ impl CloudState {
                 ..
             }) => {
                 query.enis.extend(page.items);
+                query.partial.extend(page.partial);
                 if page.next.is_some() {
                     query.call.page = page.next;
                     return self.queue_eni_query(query);
                 }
                 if let Some(vswitch) = &query.call.vswitch {
-                    self.note_foreign(vswitch, &query.enis, troubles, out);
+                    self.note_foreign(vswitch, &query.enis, &query.partial, troubles, out);
                 }
                 Ok(query.enis)
             }

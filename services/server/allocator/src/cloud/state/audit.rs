@@ -3,9 +3,10 @@
 //! This module also tracks Berth's own recent changes, because a listing may not show them yet. For
 //! each listed ENI that is missing from the ledger, it records when the ENI was first seen.
 
+use super::failing::OWN_ENIS;
 use super::repairs::Repair;
 use super::{CloudRequest, CloudState, Effect, NO_OWNER};
-use crate::cloud::compare::{Audit, AuditOutcome, Harm};
+use crate::cloud::compare::{Audit, AuditOutcome, Harm, Inventory};
 use crate::periods::PERIODS;
 use crate::term::{CloudErrors, Drift};
 use berth_cloud::budget::{Lane, Level};
@@ -13,7 +14,7 @@ use berth_cloud::call::{DescribeNetworkInterfaces, ENIS_BY_TAGS, ENIS_PER_CALL};
 use berth_cloud::conductor::{TAG_CLUSTER, tags_of_cluster};
 use berth_cloud::eni::{Eni as CloudEni, Tags};
 use berth_cloud::id::EniId as CloudEniId;
-use berth_cloud::reply::Page;
+use berth_cloud::reply::EniPage;
 use berth_domain::id::EniNumber;
 use berth_domain::row::{Eni, EniState, Job};
 use std::collections::{BTreeMap, BTreeSet};
@@ -328,7 +329,7 @@ impl CloudState {
 
     /// Adds one page of results to the audit. When the whole region is listed, only ENIs that are
     /// in the ledger or have the cluster's tag are kept.
-    pub(super) fn audit_page(&self, auditing: &mut Auditing, page: Page<CloudEni>) {
+    pub(super) fn audit_page(&self, auditing: &mut Auditing, page: EniPage) {
         auditing.call.page = page.next;
         let Some(_) = auditing.before else {
             let known = self.known_ids();
@@ -401,6 +402,7 @@ impl CloudState {
         out: &mut Vec<Effect>,
     ) {
         self.audits.is_in_flight = false;
+        self.failing_lists.record_success(OWN_ENIS);
         self.audits.forget_visible_changes(auditing.began_ms);
         self.audits.unowned = self.split_off_unowned(&mut auditing.enis);
         let untagged = self.untagged(&auditing.enis);
@@ -454,6 +456,13 @@ impl CloudState {
     /// Returns the result of the last audit, or `None` if no audit has finished yet.
     pub(crate) fn last_audit(&self, troubles: &CloudErrors) -> Option<Audit> {
         let (began_ms, enis) = self.audits.last.clone()?;
+        let failing = self.failing_lists.lasting();
+        let inventory = Inventory {
+            unchecked: failing
+                .map(|list| (list.error.action, list.to_string()))
+                .collect(),
+            ..self.inventories.known.clone()
+        };
         Some(Audit {
             began_ms,
             enis,
@@ -463,7 +472,7 @@ impl CloudState {
             busy: self.audits.busy.keys().copied().collect(),
             refused: self.audits.refused.clone(),
             outdated: troubles.outdated.clone(),
-            inventory: self.inventories.known.clone(),
+            inventory,
             untagged: self.audits.untagged.clone(),
             orphans: self.audits.orphans.clone(),
         })

@@ -9,14 +9,15 @@ use crate::periods::PERIODS;
 use berth_cloud::Call;
 use berth_cloud::budget::{Lane, Level};
 use berth_cloud::call::{DescribeNetworkInterfaces, DescribeVSwitches};
-use berth_cloud::eni::{Eni, EniKind, EniStatus};
-use berth_cloud::error::{Cause, Error};
+use berth_cloud::eni::{EniKind, EniStatus};
+use berth_cloud::error::Error;
 use berth_cloud::id::{InstanceId, SecurityGroupId, VpcId};
-use berth_cloud::reply::{Body, Page, Reply};
+use berth_cloud::reply::{Body, EniPage, Reply};
 use berth_cloud::vswitch::Instance;
 use berth_domain::command::NoteCloud;
 use berth_domain::id::{InstanceType, NodeId, SecurityGroup};
 use berth_domain::row::{self, Node, Room};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of IDs in one call to the ECS API, and of results on one page.
@@ -201,11 +202,12 @@ impl CloudState {
         call: Call,
         others: Others,
         answer: Result<Reply, Error>,
+        now_ms: u64,
         out: &mut Vec<Effect>,
     ) {
+        self.failing_lists
+            .record_answer(&call, &answer, &PERIODS.inventory, now_ms);
         let known = &mut self.inventories.known;
-        let action = call.action().name();
-        known.forbidden.remove(action);
         match (call, answer.map(|reply| reply.body)) {
             (Call::DescribeNetworkInterfaces(filter), Ok(Body::Enis(page))) => {
                 self.on_enis_listed(filter, page, others, out)
@@ -234,10 +236,7 @@ impl CloudState {
                     }
                 }
             }
-            (_, Err(error)) if error.cause == Cause::Forbidden => {
-                known.forbidden.insert(action, error.to_string());
-            }
-            // Ignore other errors. The next round repeats the query.
+            // After an error, the next round repeats the query.
             _ => {}
         }
     }
@@ -265,32 +264,32 @@ impl CloudState {
     fn on_enis_listed(
         &mut self,
         mut filter: DescribeNetworkInterfaces,
-        page: Page<Eni>,
+        page: EniPage,
         mut others: Others,
         out: &mut Vec<Effect>,
     ) {
         self.learn_owners(&page.items);
+        let complete = page.items.iter();
+        let complete = complete.map(|eni| (eni.id.as_str(), eni.kind, eni.status, &eni.attachment));
+        let partial = page.partial.iter();
+        let partial = partial.map(|eni| (eni.id.as_str(), eni.kind, eni.status, &eni.attachment));
         // Build the set of known ENI IDs only if it is needed. Most pages are for a single new
         // node, which has only its primary ENI.
-        let has_secondary = page.items.iter().any(|eni| eni.kind != EniKind::Primary);
-        let known = has_secondary.then(|| self.known_ids());
-        for eni in page
-            .items
-            .iter()
-            .filter(|eni| eni.status != EniStatus::Available)
-        {
-            let Some(on) = &eni.attachment else { continue };
+        let known = LazyCell::new(|| self.known_ids());
+        for (id, kind, status, attachment) in complete.chain(partial) {
+            let is_attached = status != EniStatus::Available;
+            let Some(on) = attachment.as_ref().filter(|_| is_attached) else {
+                continue;
+            };
             let takes_slot =
-                !matches!(eni.kind, EniKind::Primary | EniKind::Member) && on.trunk.is_none();
-            let is_others = takes_slot
-                && known
-                    .as_ref()
-                    .is_some_and(|ids| !ids.contains(eni.id.as_str()));
+                !matches!(kind, EniKind::Primary | EniKind::Member) && on.trunk.is_none();
+            let is_others = takes_slot && !known.contains(id);
             others
                 .entry(on.instance.to_string())
                 .or_default()
-                .extend(is_others.then(|| eni.id.to_string()));
+                .extend(is_others.then(|| id.to_owned()));
         }
+        drop(known);
         filter.page = page.next;
         if filter.page.is_some() {
             return self.queue_inventory_call(Call::DescribeNetworkInterfaces(filter), others);

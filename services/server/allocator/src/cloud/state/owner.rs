@@ -50,7 +50,11 @@ impl CloudState {
     /// ends with a dot and the ledger's unique ID, or if it is known to come from an earlier
     /// installation. For an ENI that is in the ledger, this is sufficient proof of ownership.
     pub(super) fn has_our_tag(&self, eni: &Eni) -> bool {
-        let Some(tag) = eni.tags.get(TAG_CLUSTER) else {
+        self.are_our_tags(&eni.tags)
+    }
+
+    pub(super) fn are_our_tags(&self, tags: &Tags) -> bool {
+        let Some(tag) = tags.get(TAG_CLUSTER) else {
             return false;
         };
         let mut rests = self.ids().filter_map(|id| tag.strip_prefix(id.as_str()));
@@ -161,7 +165,7 @@ impl CloudState {
                 .push(eni.clone());
         }
         for (vswitch, enis) in by_vswitch {
-            self.note_foreign(&vswitch, &enis, troubles, out);
+            self.note_foreign(&vswitch, &enis, &[], troubles, out);
         }
     }
 

@@ -8,7 +8,7 @@ use crate::periods::PERIODS;
 use crate::term::CloudErrors;
 use berth_cloud::budget::{Lane, Level};
 use berth_cloud::conductor::EniQuery;
-use berth_cloud::eni::Eni as CloudEni;
+use berth_cloud::eni::{Eni as CloudEni, PartialEni};
 use berth_cloud::id::CloudVSwitchId;
 use berth_cloud::reply::{Body, Reply};
 use berth_cloud::{Call, Error};
@@ -24,6 +24,8 @@ use std::net::IpAddr;
 /// that no scan shows. If such an address is still in use, the cloud rejects the attempt to assign
 /// it, and Berth marks it as foreign again.
 const RETRY_HIDDEN_EVERY_ROUNDS: u32 = 6;
+/// The pause before a failed periodic scan is repeated.
+const RETRY_FAILED_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
@@ -32,6 +34,9 @@ pub(super) struct Surveys {
     rounds: u32,
     /// The vSwitches that remain to be scanned in this round.
     left: Vec<VSwitchId>,
+    /// The vSwitches whose scan failed. They are scanned again at `retry_ms`.
+    failed: Vec<VSwitchId>,
+    retry_ms: Option<u64>,
     is_in_flight: bool,
     /// The addresses that other cloud resources used in each vSwitch at its last scan.
     last_foreign: BTreeMap<VSwitchId, BTreeSet<IpAddr>>,
@@ -97,25 +102,33 @@ impl Surveys {
     }
 
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        self.next_ms.filter(|_| !self.is_in_flight)
+        let due_ms = self.next_ms.into_iter().chain(self.retry_ms).min();
+        due_ms.filter(|_| !self.is_in_flight)
     }
 }
 
 // === impl CloudState ===
 
 impl CloudState {
-    /// Starts a round of vSwitch scans if one is due. The round is skipped while the cloud API is
-    /// failing, because it is not essential.
+    /// Starts a round of vSwitch scans if one is due, or repeats the scans that failed. Both are
+    /// skipped while the cloud API is failing, because they are not essential.
     pub(super) fn survey(&mut self, now_ms: u64) {
         if self.surveys.due_ms().is_none_or(|due_ms| now_ms < due_ms) {
             return;
         }
-        self.surveys.next_ms = Some(now_ms + PERIODS.survey.every_ms);
+        self.surveys.retry_ms = None;
+        self.surveys.left = std::mem::take(&mut self.surveys.failed);
+        let is_round = self.surveys.next_ms.is_some_and(|due_ms| due_ms <= now_ms);
+        if is_round {
+            self.surveys.next_ms = Some(now_ms + PERIODS.survey.every_ms);
+        }
         if self.budget.level() != Level::Normal {
             return;
         }
-        self.surveys.rounds += 1;
-        self.surveys.left = self.vswitches.keys().copied().collect();
+        if is_round {
+            self.surveys.rounds += 1;
+            self.surveys.left = self.vswitches.keys().copied().collect();
+        }
         self.survey_next();
     }
 
@@ -188,18 +201,22 @@ impl CloudState {
     }
 
     /// Handles a failed scan. Any address requests that were waiting for the scan may now proceed.
-    /// If the scan was part of a periodic round, that round is abandoned, and the next round scans
-    /// the remaining vSwitches.
-    fn survey_failed(&mut self, surveying: &Surveying, out: &mut Vec<Effect>) {
+    /// If the scan was part of a periodic round, the round continues with the next vSwitch, unless
+    /// the cloud API is failing as a whole.
+    fn survey_failed(&mut self, surveying: &Surveying, now_ms: u64, out: &mut Vec<Effect>) {
         if surveying.is_awaited {
             out.push(Effect::SurveyFailed(surveying.vswitch));
-        } else {
-            self.surveys.is_in_flight = false;
+            return;
+        }
+        self.surveys.failed.push(surveying.vswitch);
+        self.surveys.retry_ms = Some(now_ms + RETRY_FAILED_MS);
+        if self.budget.level() != Level::Normal {
             self.surveys.left.clear();
         }
+        self.survey_next();
     }
 
-    fn add_foreign(&self, enis: &[CloudEni], foreign: &mut Taken) {
+    fn add_foreign(&self, enis: &[CloudEni], partial: &[PartialEni], foreign: &mut Taken) {
         let known = self.known_ids();
         // An ENI that is in the ledger counts as ours even if it has lost its tag.
         let is_ours =
@@ -208,8 +225,12 @@ impl CloudState {
         foreign
             .addresses
             .extend(others.flat_map(CloudEni::addresses));
+        foreign
+            .addresses
+            .extend(partial.iter().flat_map(|eni| &eni.addresses));
         // Berth never assigns IP prefixes, so a prefix is foreign even if it is on one of our ENIs.
-        for prefix in enis.iter().flat_map(|eni| &eni.prefixes) {
+        let prefixes = enis.iter().flat_map(|eni| &eni.prefixes);
+        for prefix in prefixes.chain(partial.iter().flat_map(|eni| &eni.prefixes)) {
             foreign.add_block(*prefix);
         }
     }
@@ -219,15 +240,20 @@ impl CloudState {
         &mut self,
         mut list: SurveyList,
         answer: Result<Reply, Error>,
+        now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
         let Some(mut surveying) = self.surveys.open.remove(&list.survey) else {
             return;
         };
+        if !surveying.is_awaited {
+            self.failing_lists
+                .record_answer(&list.call, &answer, &PERIODS.survey, now_ms);
+        }
         let has_more = match (&mut *list.call, answer.map(|reply| reply.body)) {
             (Call::DescribeNetworkInterfaces(filter), Ok(Body::Enis(page))) => {
-                self.add_foreign(&page.items, &mut surveying.foreign);
+                self.add_foreign(&page.items, &page.partial, &mut surveying.foreign);
                 filter.page = page.next;
                 filter.page.is_some()
             }
@@ -245,7 +271,7 @@ impl CloudState {
                 page.is_some()
             }
             (Call::ListVSwitchCidrReservations { .. }, _) => false,
-            _ => return self.survey_failed(&surveying, out),
+            _ => return self.survey_failed(&surveying, now_ms, out),
         };
         let survey = list.survey;
         if has_more {
@@ -303,7 +329,8 @@ impl CloudState {
         }
     }
 
-    /// Records the addresses of the unmanaged ENIs in `enis` as foreign (used outside Berth).
+    /// Records the addresses of the unmanaged ENIs in `enis` and `partial` as foreign (used outside
+    /// Berth).
     ///
     /// When the cloud rejects an address, the job lists all ENIs of the vSwitch. This method
     /// records the result before the job reports its failure, so that the next job avoids these
@@ -312,11 +339,12 @@ impl CloudState {
         &mut self,
         cloud: &CloudVSwitchId,
         enis: &[CloudEni],
+        partial: &[PartialEni],
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
         let mut foreign = Taken::default();
-        self.add_foreign(enis, &mut foreign);
+        self.add_foreign(enis, partial, &mut foreign);
         for (&vswitch, _) in self.vswitches.iter().filter(|(_, id)| *id == cloud) {
             let blocks = troubles.ipv6_blocks.entry(vswitch).or_default();
             *blocks = IpNet::aggregate(&[&blocks[..], &foreign.ipv6_blocks[..]].concat()).into();

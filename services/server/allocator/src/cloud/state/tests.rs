@@ -6,13 +6,14 @@ use berth_cloud::conductor::{TAG_JOB, tags_of_cluster};
 use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus, Tags};
 use berth_cloud::error::{self, Error};
 use berth_cloud::id::{EniId as CloudEniId, ZoneId};
-use berth_cloud::reply::{Body, Page, Reply};
+use berth_cloud::reply::{Body, EniPage, Reply};
 use berth_cloud::vswitch::Instance;
 use berth_domain::Ledger;
 use berth_domain::command::{Header, Recover, SetClusterVersion};
 use berthd_replica::samples::register_node;
 
 mod lanes;
+mod lists;
 
 fn state() -> CloudState {
     state_of(&ledger())
@@ -71,9 +72,9 @@ fn changed_at(eni: &CloudEni, ledger: &Ledger, until_ms: u64) -> Option<(u64, Ca
             };
             match *call {
                 Call::DescribeNetworkInterfaces(_) => {
-                    let page = Page {
+                    let page = EniPage {
                         items: vec![eni.clone()],
-                        next: None,
+                        ..EniPage::default()
                     };
                     let body = Body::Enis(page);
                     let answer = Ok(Reply { call: None, body });
@@ -234,9 +235,9 @@ fn many_rebuilds_cost_one_list() {
     let mut troubles = CloudErrors::default();
     state.on_wake(20_000, &mut troubles, &mut Vec::new());
     let ticket = *state.sent.keys().next().expect("a call");
-    let body = Body::Enis(Page {
+    let body = Body::Enis(EniPage {
         items: vec![eni.clone()],
-        next: None,
+        ..EniPage::default()
     });
     let answer = Ok(Reply { call: None, body });
     state.on_answer(ticket, answer, 20_000, &mut troubles, &mut Vec::new());
@@ -271,8 +272,9 @@ fn an_audit_shows_more_than_a_thousand() {
         let shown = if by_tags { &all[..1_000] } else { &all[..] };
         let from = call.page.map_or(0, |page| page.parse().expect("ours"));
         let until = shown.len().min(from + 500);
-        let page = Page {
+        let page = EniPage {
             items: shown[from..until].to_vec(),
+            partial: Vec::new(),
             next: (until < shown.len()).then(|| until.to_string()),
         };
         let answer = Ok(Reply {
@@ -296,8 +298,7 @@ fn an_account_that_is_not_taken_is_said() {
             Effect::Send { ticket, .. } => Some(*ticket),
             _ => None,
         });
-        let (items, next) = (Vec::new(), None);
-        let body = Body::Enis(Page { items, next });
+        let body = Body::Enis(EniPage::default());
         let answer = match cause {
             Some(cause) => Err(Error::of("DescribeNetworkInterfaces", cause, "")),
             None => Ok(Reply { call: None, body }),
@@ -351,8 +352,7 @@ fn audits_find_out_that_the_cloud_is_back() {
         state.on_wake(now_ms, &mut troubles, &mut out);
         for one in out {
             if let Effect::Send { ticket, .. } = one {
-                let (items, next) = (Vec::new(), None);
-                let body = Body::Enis(Page { items, next });
+                let body = Body::Enis(EniPage::default());
                 let answer = Ok(Reply { call: None, body });
                 state.on_answer(ticket, answer, now_ms, &mut troubles, &mut later);
             }

@@ -362,9 +362,9 @@ fn detach_until(end_ms: u64) -> (Vec<u64>, Option<u64>) {
                         calls.push(now_ms);
                         Body::Accepted
                     } else {
-                        Body::Enis(Page {
+                        Body::Enis(EniPage {
                             items: vec![shown],
-                            next: None,
+                            ..EniPage::default()
                         })
                     };
                     let answer = Ok(Reply { call: None, body });
