@@ -17,8 +17,9 @@ Examples:
   ECS_ENDPOINT=127.0.0.1:8080 VPC_ENDPOINT=127.0.0.1:8080 berthctl cloud preflight --region cn-hangzhou --instance i-g7
 
 This makes only read-only calls, directly from this machine; no Berth server is needed. Credentials are found as in Alibaba Cloud's SDKs:
-ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET, the role of the pod's service account (RRSA), or the machine's role.
-If ALIBABA_CLOUD_ROLE_ARN is set, that role is assumed with the key or the machine's role. Write permissions cannot be tested without
+ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET, the role of the pod's service account (RRSA), a profile in
+~/.aliyun/config.json or ~/.alibabacloud/credentials, the machine's role, or ALIBABA_CLOUD_CREDENTIALS_URI. HTTPS_PROXY and NO_PROXY apply.
+If ALIBABA_CLOUD_ROLE_ARN is set, that role is assumed with the credentials that were found. Write permissions cannot be tested without
 making changes, so `berthctl cloud verify` tests them. The exit status is 1 if something is missing, and 0 if there are only recommendations.";
 
 /// Check a cloud account before Berth uses it: permissions, instance types and zones. Changes
