@@ -1,89 +1,134 @@
-//! Reads the standard `OTEL_*` environment variables that the OpenTelemetry library does not read
-//! itself. The library handles those for headers, timeout, compression, sampler, limits, batching
-//! and the resource.
+//! Reads the `OTEL_*` environment variables by the rules of the OpenTelemetry specification:
+//! - An empty variable counts as unset.
+//! - Names from a fixed set may have any case.
+//! - An invalid value causes a warning, and then counts as unset.
+//!
+//! The OpenTelemetry library reads many of these variables too, but breaks each of these rules for
+//! some of them. So Berth passes every setting to the library explicitly.
 
-use std::env::var;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::time::Duration;
 
-use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
-use rustls::RootCertStore;
+use percent_encoding::percent_decode_str;
 
-/// Whether and where the `OTEL_*` environment variables ask for traces to be exported.
-#[derive(Debug, PartialEq, Eq)]
-pub enum ExportTarget {
-    /// Trace export is not configured, or is turned off.
-    Nowhere,
-    /// Export to this endpoint, or to the default collector address if it is `None`.
-    To(Option<String>),
-    /// The variables ask for an exporter or protocol that we do not support. The string names the
-    /// setting.
-    Unsupported(String),
+/// The timeout that replaces zero, which means "no limit". The specification suggests this value.
+const UNLIMITED: Duration = Duration::from_millis(i32::MAX as u64);
+
+/// Reads variables, and collects the warnings about them until logging has started.
+#[derive(Debug, Default)]
+pub struct Environment {
+    pub warnings: Vec<String>,
 }
 
-/// Returns the value of an environment variable. An empty value counts as unset, as the
-/// OpenTelemetry specification requires.
+impl Environment {
+    /// Returns the first of these variables that `parse` accepts. `expected` describes the valid
+    /// values for the warning, which omits the variable's value because that may be a secret.
+    fn first_valid<T>(
+        &mut self,
+        names: &[impl AsRef<str>],
+        expected: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Option<T> {
+        names.iter().map(AsRef::as_ref).find_map(|name| {
+            let parsed = parse(&value(name)?);
+            if parsed.is_none() {
+                let warning = format!("{name} is invalid, so it is ignored; set it to {expected}");
+                self.warnings.push(warning);
+            }
+            parsed
+        })
+    }
+
+    /// Reads a name from a fixed set, and returns the value that `choices` has for it.
+    pub fn choice<T: Clone>(
+        &mut self,
+        names: &[impl AsRef<str>],
+        choices: &[(&str, T)],
+    ) -> Option<T> {
+        let expected = Vec::from_iter(choices.iter().map(|(name, _)| *name)).join(" or ");
+        self.first_valid(names, &expected, |text| {
+            let mut choices = choices.iter();
+            let chosen = choices.find(|(name, _)| name.eq_ignore_ascii_case(text));
+            chosen.map(|(_, value)| value.clone())
+        })
+    }
+
+    pub fn is_true(&mut self, names: &[impl AsRef<str>]) -> bool {
+        self.choice(names, &[("true", true), ("false", false)]) == Some(true)
+    }
+
+    pub fn number<N: FromStr + PartialOrd + std::fmt::Display>(
+        &mut self,
+        names: &[impl AsRef<str>],
+        range: RangeInclusive<N>,
+    ) -> Option<N> {
+        let expected = format!("a number from {} to {}", range.start(), range.end());
+        self.first_valid(names, &expected, |text| {
+            text.parse().ok().filter(|number| range.contains(number))
+        })
+    }
+
+    pub fn duration(&mut self, names: &[impl AsRef<str>]) -> Option<Duration> {
+        self.first_valid(names, "a number of milliseconds", |text| {
+            Some(Duration::from_millis(text.parse().ok()?).min(UNLIMITED))
+        })
+    }
+
+    pub fn timeout(&mut self, names: &[impl AsRef<str>]) -> Option<Duration> {
+        let limit = self.duration(names)?;
+        Some(if limit.is_zero() { UNLIMITED } else { limit })
+    }
+
+    /// Reads a list such as `key=value,other=a%20b`, and converts each pair with `convert`. An
+    /// invalid entry is skipped.
+    pub fn pairs<T>(
+        &mut self,
+        names: &[impl AsRef<str>],
+        convert: impl Fn(String, String) -> Option<T>,
+    ) -> Vec<T> {
+        let mut names = names.iter().map(AsRef::as_ref);
+        let Some((name, text)) = names.find_map(|name| Some((name, value(name)?))) else {
+            return Vec::new();
+        };
+        let decode = |text: &str| Some(percent_decode_str(text.trim()).decode_utf8().ok()?.into());
+        let parse = |entry: &str| {
+            let (key, value) = entry.split_once('=').filter(|(key, _)| !key.is_empty())?;
+            convert(decode(key)?, decode(value)?)
+        };
+        let mut pairs = Vec::new();
+        for (index, entry) in list(&text).enumerate() {
+            match parse(entry) {
+                Some(pair) => pairs.push(pair),
+                None => self.warnings.push(format!(
+                    "entry {} of {name} is invalid, so it is ignored; write it as KEY=VALUE, with commas percent-encoded",
+                    index + 1
+                )),
+            }
+        }
+        pairs
+    }
+}
+
+/// Returns the value of an environment variable, or `None` if it is unset or empty.
 pub fn value(name: &str) -> Option<String> {
-    let text = var(name).ok()?;
+    let text = std::env::var(name).ok()?;
     let trimmed = text.trim();
     (!trimmed.is_empty()).then(|| trimmed.to_owned())
 }
 
-/// Returns a setting of the OTLP exporter. It reads `OTEL_EXPORTER_OTLP_TRACES_<name>`, and falls
-/// back to `OTEL_EXPORTER_OTLP_<name>`.
-pub fn exporter(name: &str) -> Option<String> {
-    let own = value(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
-    own.or_else(|| value(&format!("OTEL_EXPORTER_OTLP_{name}")))
+/// Returns the non-empty entries of a comma-separated list.
+pub fn list(text: &str) -> impl Iterator<Item = &str> {
+    let entries = text.split(',').map(str::trim);
+    entries.filter(|entry| !entry.is_empty())
 }
 
-/// Returns true if `OTEL_SDK_DISABLED` is set to true, which disables trace export regardless of
-/// any other setting.
-pub fn is_disabled() -> bool {
-    value("OTEL_SDK_DISABLED").is_some_and(|text| text.eq_ignore_ascii_case("true"))
+/// Returns the two variables for a setting of the OTLP exporter, in the order of their priority.
+pub fn exporter_names(setting: &str) -> [String; 2] {
+    ["OTEL_EXPORTER_OTLP_TRACES_", "OTEL_EXPORTER_OTLP_"].map(|prefix| format!("{prefix}{setting}"))
 }
 
-/// Determines from the environment variables whether and where to export traces.
-pub fn export_target() -> ExportTarget {
-    let chosen = value("OTEL_TRACES_EXPORTER").map(|text| text.to_ascii_lowercase());
-    let endpoint = exporter("ENDPOINT");
-    match chosen.as_deref() {
-        Some("none") => return ExportTarget::Nowhere,
-        None if endpoint.is_none() => return ExportTarget::Nowhere,
-        None | Some("otlp") => {}
-        Some(other) => {
-            return ExportTarget::Unsupported(format!("OTEL_TRACES_EXPORTER is {other:?}"));
-        }
-    }
-    match exporter("PROTOCOL") {
-        Some(protocol) if protocol != "grpc" => {
-            ExportTarget::Unsupported(format!("OTEL_EXPORTER_OTLP_PROTOCOL is {protocol:?}"))
-        }
-        _ => ExportTarget::To(endpoint),
-    }
-}
-
-/// Builds the TLS configuration for an https collector, from the `OTEL_EXPORTER_OTLP_*` variables.
-/// It trusts the CA in the variable `…_CERTIFICATE`, or else the system's CAs. If
-/// `…_CLIENT_CERTIFICATE` and `…_CLIENT_KEY` are set, they are used as the client's identity.
-pub fn tls() -> Result<ClientTlsConfig, String> {
-    let read = |name: &str| {
-        let path = exporter(name);
-        let read = |path: String| {
-            berth_conventions::input::pem_file(path.as_ref(), "BEGIN")
-                .map_err(|error| format!("OTEL_EXPORTER_OTLP_{name}: {path}: {error}"))
-        };
-        path.map(read).transpose()
-    };
-    let tls = ClientTlsConfig::new();
-    let tls = match read("CERTIFICATE")? {
-        Some(authority) => tls.ca_certificate(Certificate::from_pem(authority)),
-        None => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            tls.trust_anchors(roots.roots)
-        }
-    };
-    match (read("CLIENT_CERTIFICATE")?, read("CLIENT_KEY")?) {
-        (Some(certificate), Some(key)) => Ok(tls.identity(Identity::from_pem(certificate, key))),
-        (None, None) => Ok(tls),
-        _ => Err("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY must be set together".to_owned()),
-    }
+/// Returns a setting of the OTLP exporter that may be any text.
+pub fn exporter_value(setting: &str) -> Option<String> {
+    exporter_names(setting).iter().find_map(|name| value(name))
 }

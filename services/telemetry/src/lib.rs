@@ -24,5 +24,6 @@ pub use metric::{
 
 mod collector;
 mod environment;
+mod settings;
 mod spans;
 mod watched;

@@ -4,35 +4,24 @@
 use std::time::Duration;
 
 use opentelemetry::trace::TracerProvider;
-use opentelemetry::{Key, KeyValue};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
-use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, SdkTracerProvider};
+use opentelemetry_sdk::trace::{BatchSpanProcessor, SdkTracerProvider};
 use tokio::runtime::{Builder, Runtime};
 use tracing::{Level, Metadata};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::environment::{self, ExportTarget};
+use crate::collector::{self, AnyError};
+use crate::environment::Environment;
 use crate::watched::Watched;
-use crate::{Error, Options, collector};
+use crate::{Error, Options, settings};
 
 /// How long to wait at shutdown for the remaining spans to be exported. It allows for a slow
 /// collector without delaying the exit too much.
 const FINISH_WITHIN: Duration = Duration::from_secs(5);
-/// The maximum number of spans that are queued while the collector is slow. A full queue takes
-/// about 20 MB. Further spans are dropped, and the library counts them.
-const QUEUE_SPANS: usize = 32_768;
-/// The maximum number of spans in one export request. A collector accepts requests of up to 4 MiB.
-const BATCH_SPANS: usize = 2_048;
-/// How often spans are exported, which is how long it takes for a new trace to become visible.
-const SEND_EVERY: Duration = Duration::from_secs(1);
 /// The prefix of the log targets of Berth's own crates. Only spans from those crates are exported.
 /// Exporting the exporter's own HTTP/2 spans would cause an endless loop.
 const BERTH_PREFIX: &str = "berth";
-/// The prefix of the service name that the OpenTelemetry library uses if none is configured.
-const UNKNOWN_SERVICE: &str = "unknown_service";
 
 #[derive(Debug)]
 pub(crate) struct Exporter {
@@ -40,69 +29,49 @@ pub(crate) struct Exporter {
     runtime: Runtime,
 }
 
-#[derive(Default)]
-pub(crate) struct Started {
-    /// The running exporter, or `None` if spans are not exported.
-    pub(crate) exporter: Option<Exporter>,
-    /// The reason why spans are not exported although the environment variables ask for it, if any.
-    pub(crate) error: Option<String>,
-}
-
-// === impl Started ===
-
-impl Started {
-    fn with(exporter: Exporter) -> Self {
-        Self {
-            exporter: Some(exporter),
-            error: None,
-        }
-    }
-}
-
 // === impl Exporter ===
 
 impl Exporter {
     /// Starts exporting spans to the endpoint in `options`, or else to the one in the `OTEL_*`
     /// variables. The collector does not have to be running yet.
-    pub(crate) fn start(options: &Options) -> Result<Started, Error> {
-        if environment::is_disabled() {
-            return Ok(Started::default());
+    ///
+    /// An invalid variable never stops the program, because it may have been set for other programs
+    /// too. It adds a warning to `environment` instead.
+    pub(crate) fn start(
+        options: &Options,
+        environment: &mut Environment,
+    ) -> Result<Option<Self>, Error> {
+        if environment.is_true(&["OTEL_SDK_DISABLED"]) {
+            return Ok(None);
         }
         match &options.otlp_endpoint {
-            Some(endpoint) if endpoint.is_empty() => Ok(Started::default()),
-            Some(endpoint) => match Self::build(options, Some(endpoint)) {
-                Ok(exporter) => Ok(Started::with(exporter)),
-                Err(source) => Err(Error::Endpoint {
+            Some(endpoint) if endpoint.is_empty() => Ok(None),
+            Some(endpoint) => Self::build(options, environment, endpoint)
+                .map(Some)
+                .map_err(|source| Error::Endpoint {
                     endpoint: endpoint.clone(),
                     source,
                 }),
-            },
-            None => Ok(Self::from_environment(options)),
+            None => Ok(Self::from_environment(options, environment)),
         }
     }
 
-    /// Starts the exporter that the `OTEL_*` variables describe. An invalid setting disables the
-    /// export, but does not stop the program. The variables may have been set for other programs
-    /// too.
-    fn from_environment(options: &Options) -> Started {
-        let built = match environment::export_target() {
-            ExportTarget::Nowhere => return Started::default(),
-            ExportTarget::To(endpoint) => Self::build(options, endpoint.as_deref()),
-            ExportTarget::Unsupported(reason) => Err(reason.into()),
-        };
-        built.map_or_else(
-            |error| Started {
-                exporter: None,
-                error: Some(error.to_string()),
-            },
-            Started::with,
-        )
+    fn from_environment(options: &Options, environment: &mut Environment) -> Option<Self> {
+        let endpoint = collector::configured_endpoint(environment)?;
+        let built = Self::build(options, environment, &endpoint);
+        if let Err(error) = &built {
+            environment.warnings.push(format!(
+                "trace export to {endpoint:?} is disabled: {error}; correct the OTEL_EXPORTER_OTLP_* variables"
+            ));
+        }
+        built.ok()
     }
 
     fn build(
         options: &Options,
-        endpoint: Option<&str>,
-    ) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
+        environment: &mut Environment,
+        endpoint: &str,
+    ) -> Result<Self, AnyError> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("berth-spans")
@@ -110,27 +79,16 @@ impl Exporter {
             .build()?;
         let connection = {
             let _inside = runtime.enter();
-            let mut builder = SpanExporter::builder().with_tonic();
-            if let Some(endpoint) = endpoint {
-                builder = builder.with_endpoint(endpoint);
-            }
-            let is_plain = endpoint.is_none_or(|endpoint| endpoint.starts_with("http://"));
-            let url = endpoint.filter(|endpoint| endpoint.contains("://"));
-            if let Some((url, hosts_file)) = url.zip(options.hosts_file.as_deref()) {
-                builder = builder.with_channel(collector::channel(url, hosts_file)?);
-            } else if !is_plain {
-                builder = builder.with_tls_config(environment::tls()?);
-            }
-            builder.build()?
+            collector::exporter(environment, endpoint, options.hosts_file.as_deref())?
         };
         let processor = BatchSpanProcessor::builder(Watched::new(connection))
-            .with_batch_config(batches().build())
+            .with_batch_config(settings::batches(environment))
             .build();
-        // The library reads its sampler from `OTEL_TRACES_SAMPLER`. By default, every trace that
-        // starts in this process is recorded.
         let provider = SdkTracerProvider::builder()
             .with_span_processor(processor)
-            .with_resource(resource(options))
+            .with_sampler(settings::sampler(environment))
+            .with_span_limits(settings::limits(environment))
+            .with_resource(settings::resource(environment, options))
             .build();
         Ok(Self { provider, runtime })
     }
@@ -161,39 +119,4 @@ impl Exporter {
 fn should_export(metadata: &Metadata<'_>) -> bool {
     let is_wanted = metadata.is_span() || *metadata.level() <= Level::INFO;
     is_wanted && metadata.target().starts_with(BERTH_PREFIX)
-}
-
-/// Returns the batching settings: Berth's defaults, except where an `OTEL_BSP_*` variable is set.
-fn batches() -> BatchConfigBuilder {
-    let mut batches = BatchConfigBuilder::default();
-    let is_free = |name: &str| environment::value(name).is_none();
-    if is_free("OTEL_BSP_MAX_QUEUE_SIZE") {
-        batches = batches.with_max_queue_size(QUEUE_SPANS);
-    }
-    if is_free("OTEL_BSP_MAX_EXPORT_BATCH_SIZE") {
-        batches = batches.with_max_export_batch_size(BATCH_SPANS);
-    }
-    if is_free("OTEL_BSP_SCHEDULE_DELAY") {
-        batches = batches.with_scheduled_delay(SEND_EVERY);
-    }
-    batches
-}
-
-/// Builds the OpenTelemetry resource from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`. The
-/// service's name and instance default to those in `options`.
-fn resource(options: &Options) -> Resource {
-    let configured = Resource::builder().build();
-    let is_open = |key: &'static str| {
-        let value = configured.get(&Key::from_static_str(key));
-        value.is_none_or(|value| value.as_str().starts_with(UNKNOWN_SERVICE))
-    };
-    let mut builder = Resource::builder();
-    if is_open("service.name") {
-        builder = builder.with_service_name(options.service.clone());
-    }
-    if !options.instance.is_empty() && is_open("service.instance.id") {
-        let instance = options.instance.clone();
-        builder = builder.with_attribute(KeyValue::new("service.instance.id", instance));
-    }
-    builder.build()
 }

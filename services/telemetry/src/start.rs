@@ -8,8 +8,9 @@ use tracing::subscriber::{SetGlobalDefaultError, set_global_default};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Layer, Registry, fmt};
 
+use crate::environment::Environment;
 use crate::filter::{self, FilterError};
-use crate::spans::{Exporter, Started};
+use crate::spans::Exporter;
 
 /// The settings for a program's logs and traces.
 #[derive(Clone, Debug)]
@@ -74,10 +75,8 @@ pub enum Error {
 /// per process.
 pub fn init(options: Options) -> Result<Guard, Error> {
     let filter = filter::read(options.filter.as_deref())?;
-    let Started {
-        exporter,
-        error: trouble,
-    } = Exporter::start(&options)?;
+    let mut environment = Environment::default();
+    let exporter = Exporter::start(&options, &mut environment)?;
     let spans = exporter.as_ref().map(|exporter| exporter.layer(&options));
     let subscriber = Registry::default()
         .with(spans)
@@ -85,11 +84,8 @@ pub fn init(options: Options) -> Result<Guard, Error> {
     // Do not use `try_init`, because it also installs a logger for the `log` crate. berthd installs
     // its own, to receive sled's messages.
     set_global_default(subscriber)?;
-    if let Some(reason) = trouble {
-        tracing::warn!(
-            reason,
-            "trace export is disabled: Berth supports only OTLP over gRPC; correct the OTEL_* environment variables to get traces"
-        );
+    for warning in environment.warnings {
+        tracing::warn!("{warning}");
     }
     Ok(Guard { exporter })
 }
