@@ -24,21 +24,32 @@ const ROUNDS_PER_REFRESH: usize = 8;
 pub async fn run(policy: &'static Policy) {
     for round in (0..ROUNDS_PER_REFRESH).cycle() {
         sleep(RETRY_EVERY).await;
-        let found = look_up(policy, round == 0).await;
-        if (round == 0 || !found.is_empty()) && update(policy, found).await {
+        let is_refresh = round == 0;
+        let pods = pods_to_look_up(policy, is_refresh).await;
+        if (is_refresh || !pods.is_empty()) && update(policy, look_up(policy, pods).await).await {
             super::change(policy, Node::repair_filters).await;
         }
     }
 }
 
-async fn look_up(policy: &Policy, is_refresh: bool) -> HashMap<PolicyPod, PodPolicy> {
+/// Returns the pods whose local rules are missing, due for a refresh, or no longer needed.
+async fn pods_to_look_up(policy: &'static Policy, is_refresh: bool) -> Vec<PolicyPod> {
     let pods = policy.links.with(move |node| {
         let mut pods = node.pods_awaiting_rules();
-        pods.retain(|pod| is_refresh || !node.local_rules().contains_key(pod));
+        pods.retain(|pod| {
+            is_refresh
+                || !node.local_rules().contains_key(pod)
+                || policy.has_rules_from_servers(pod)
+        });
         Ok(pods)
     });
+    pods.await.unwrap_or_default()
+}
+
+async fn look_up(policy: &Policy, mut pods: Vec<PolicyPod>) -> HashMap<PolicyPod, PodPolicy> {
+    pods.retain(|pod| !policy.has_rules_from_servers(pod));
     let mut found = HashMap::new();
-    for pod in pods.await.unwrap_or_default() {
+    for pod in pods {
         let answer = policy.lookup.fetch(&pod).await;
         // Skip a pod that was deleted from Kubernetes, if its namespace has policies. Such a pod
         // keeps its current rules until it terminates.
@@ -58,7 +69,7 @@ pub(super) async fn add(policy: &'static Policy, pod: PolicyPod, rules: PodPolic
     update(policy, HashMap::from([(pod, rules)])).await;
 }
 
-/// Stores newly computed local rules, and drops those of pods that have ended. Returns true if
+/// Stores newly computed local rules, and drops those that are no longer needed. Returns true if
 /// anything changed.
 async fn update(policy: &'static Policy, found: HashMap<PolicyPod, PodPolicy>) -> bool {
     let changed = policy.links.with(move |node| {
@@ -71,7 +82,9 @@ async fn update(policy: &'static Policy, found: HashMap<PolicyPod, PodPolicy>) -
                 .filter_map(|(_, allocation)| super::pod(allocation.pod.as_ref())),
         );
         let mut all = node.local_rules().clone();
-        all.retain(|pod, _| living.contains(pod));
+        // The servers' rules win even if they isolate the pod less. A lookup in the container
+        // runtime returns the labels that the pod had at its start, and those may have changed.
+        all.retain(|pod, _| living.contains(pod) && !policy.has_rules_from_servers(pod));
         all.extend(found);
         let is_changed = all != *node.local_rules();
         if is_changed {

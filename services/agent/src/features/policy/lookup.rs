@@ -1,5 +1,5 @@
-//! Looks up a pod and its namespace's NetworkPolicies in the Kubernetes API server. The request
-//! goes through the `berth-operator node` process, because the agent has no API token.
+//! Looks up a pod and its namespace's NetworkPolicies. The request goes through the
+//! `berth-operator node` process, because the agent has no API token.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -64,8 +64,8 @@ impl Lookup {
         {
             warn!(
                 reason,
-                "cannot read pods' labels and NetworkPolicies from the API server, so new pods depend on berth-operator; \
-                check the container `node` of this pod, and the ClusterRole berth-agent"
+                "cannot read pods' labels and NetworkPolicies, so new pods depend on berth-operator; \
+                check the containers `node` and `install` of this pod, and the ClusterRole berth-agent"
             );
         }
         None

@@ -21,10 +21,7 @@ const RULES_WITHIN: Duration = Duration::from_secs(1);
 /// already has the rules, or if the lookup fails. Runs in parallel with the address allocation.
 pub async fn look_up_rules(policy: &Policy, pod: Option<&PolicyPod>) -> Option<PodPolicy> {
     let pod = pod.filter(|_| policy.is_on())?;
-    // Skip the lookup only if we have the pod's rules, and already know that its namespace has a
-    // policy. Berth's operator watches pods and policies separately. So the servers may send rules
-    // for a pod before they learn of its namespace's first policy.
-    if policy.state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some()) {
+    if policy.has_rules_from_servers(pod) {
         return None;
     }
     Some(local_rules(pod, policy.lookup.fetch(pod).await?))
@@ -74,6 +71,15 @@ pub async fn wait_for_rules(
 impl Policy {
     fn is_on(&self) -> bool {
         self.mode.is_some() && !self.state_is(|state| state.settings.exempt)
+    }
+
+    /// Returns true if the node has the servers' rules for the pod, and so needs no lookup.
+    ///
+    /// The servers must also know that the pod's namespace has a policy. Berth's operator watches
+    /// pods and policies separately, so the servers may send rules for a pod before they learn of
+    /// its namespace's first policy.
+    pub(super) fn has_rules_from_servers(&self, pod: &PolicyPod) -> bool {
+        self.state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some())
     }
 
     /// Waits until the servers' rules for the pod are installed. The rules of the node's other pods

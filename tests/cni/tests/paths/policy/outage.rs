@@ -180,6 +180,25 @@ fn a_node_learns_its_own_pods() {
     assert_cut_off(&other, &db);
 }
 
+/// Promise: a pod whose labels have changed gets the servers' rules, although the container runtime
+/// still gives the old labels. Until the servers know the pod, the old labels count (control).
+#[test]
+fn the_servers_rules_replace_those_of_old_labels() {
+    let mut world = World::routed(1);
+    let kubernetes = world.enforce();
+    let [_db, _web, other] = guarded(&world, &kubernetes);
+    serve_lookups(
+        &world.nodes[0],
+        policy("db", "db", only([app("web")]), None),
+    );
+    let relabelled = run_unreported(&world.nodes[0], "db-2", None);
+    assert_cut_off(&other, &relabelled);
+    kubernetes.report([pod(0, "db-2", &[("app", "other")])]);
+    until("no policy selects the pod", || {
+        !is_cut_off(&other, &relabelled, relabelled.addresses[0])
+    });
+}
+
 /// Promise: a filter that keeps its rules but no longer works is restored, and reported if that happens again. An intact one is not
 /// (control).
 #[test]
