@@ -25,7 +25,7 @@ await_check() { # STATUS PATTERN
 await_subnet() { kubectl wait vswitch/pods "--for=jsonpath={.status.$1}=$2" "--timeout=${PATIENCE}s"; }
 run_pod() { kubectl run "$1" --image=localhost/busybox:1 --overrides='{"spec":{"nodeName":"n1","terminationGracePeriodSeconds":1}}'; }
 has_prefix() { [[ $(kubectl get pod "$1" --output 'jsonpath={.status.podIP}') = "$2"* ]]; }
-has_event() { [[ $(kubectl get events --field-selector reason=ValuesRefused) = *"$1"* ]]; }
+has_event() { [[ $(kubectl --namespace kube-system get events --field-selector reason=ValuesRefused) = *"$1"* ]]; }
 
 start_cluster "$programs"
 on n1 tee /etc/cni/net.d/87-bridge.conflist >/dev/null <<<'{"cniVersion": "0.4.0", "name": "earlier", "plugins": [{"type": "bridge",

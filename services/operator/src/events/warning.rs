@@ -17,6 +17,10 @@ use crate::failure::{CONFLICT, with_timeout};
 const NOTE_BYTES_MAX: usize = 1_024;
 /// The longest object name that the API server accepts.
 const NAME_BYTES_MAX: usize = 253;
+/// The namespace for events about cluster-scoped objects. Kubernetes allows only this one and
+/// `default`. Tenants often work in `default`, and these events name other tenants' pods and
+/// claims.
+const CLUSTER_EVENTS: &str = "kube-system";
 
 /// Builds a warning event about the given object. The event's name is derived from the object,
 /// `reason` and `note`, so repeating the same warning gives the same name.
@@ -43,7 +47,7 @@ pub fn event_metadata(regarding: &ObjectReference, topic: impl Hash) -> ObjectMe
     let hash = format!(".{:016x}", hasher.finish());
     let name = regarding.name.as_deref().unwrap_or_default();
     let stem = truncate(name, NAME_BYTES_MAX - hash.len()).trim_end_matches(['.', '-']);
-    let namespace = regarding.namespace.as_deref().unwrap_or("default");
+    let namespace = regarding.namespace.as_deref().unwrap_or(CLUSTER_EVENTS);
     ObjectMeta {
         name: Some(format!("{stem}{hash}")),
         namespace: Some(namespace.to_owned()),

@@ -21,7 +21,7 @@ use berth_testkit::repetitions;
 use serde_json::json;
 use tempfile::TempDir;
 
-const EVENTS: &str = "/apis/events.k8s.io/v1/namespaces/default/events";
+const EVENTS: &str = "/apis/events.k8s.io/v1/namespaces/kube-system/events";
 
 /// The Services that the chart makes.
 async fn begin(kubernetes: &Kubernetes) {

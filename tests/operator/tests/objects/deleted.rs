@@ -62,6 +62,9 @@ async fn no_finalizer_stays() {
     api.gone("ipclaimtemplates/web").await;
     let orphan = api.event("ipclaimtemplates.berth.io", "Orphaned").await;
     assert!(orphan.contains("default/shop/web"), "{orphan}");
+    let for_tenants =
+        "get events --namespace=default --field-selector=reason=Orphaned --output=name";
+    assert_eq!(api.kubectl(for_tenants), "", "it names a tenant's template");
 
     operator.kill();
     api.kubernetes.delete(&path("vswitches/storage")).await;
