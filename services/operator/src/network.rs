@@ -9,6 +9,7 @@ mod beside;
 mod calico;
 pub mod failed_sandboxes;
 pub mod first_install;
+mod opt_in;
 mod other_network;
 mod plan;
 mod policy_mode;
@@ -33,6 +34,7 @@ use crate::failure::{Failure, with_timeout};
 use crate::runner::Runner;
 use crate::{certificates, subnets};
 use first_install::FirstInstall;
+use opt_in::OptIn;
 use plan::{Data, NetworkChoice, Values};
 pub use plan::{recorded_scheduling, recorded_subnets};
 pub use policy_mode::PolicyMode;
@@ -70,6 +72,7 @@ pub struct Network {
     is_decided: bool,
     service_cidrs_checked_at: Option<Instant>,
     first_install: FirstInstall,
+    opt_in: OptIn,
     /// Publishes the configured NetworkPolicy mode, which the operator reports to the servers.
     policy_mode: watch::Sender<NetworkPolicyMode>,
 }
@@ -106,6 +109,7 @@ impl Network {
             is_decided: false,
             service_cidrs_checked_at: None,
             first_install: FirstInstall::default(),
+            opt_in: OptIn::default(),
             policy_mode,
         }
     }
@@ -196,6 +200,9 @@ impl Network {
         values
             .choose_beside(&wanted, &before, &choice)
             .map_err(Trouble::Beside)?;
+        if let Some(setting) = values.open_beside().filter(|_| leader.is_some()) {
+            self.opt_in.narrow(&self.kubernetes, setting).await?;
+        }
         let service_cidrs = self.service_cidrs(&choice, &before).await;
         let policy = if choice.is_secondary_only() {
             // Berth serves only secondary networks, so the cluster's main CNI plugin is responsible

@@ -426,6 +426,14 @@ impl Values {
             }
             given => beside::read(given.or(recorded))?,
         };
+        // Keep the list that the operator chose last, because it may have been narrowed.
+        if self.is_opt_in_chosen
+            && record.contains_key(OPT_IN_IS_CHOSEN)
+            && let Some(setting) = &mut self.beside
+            && let Ok(Some(last)) = beside::read(recorded)
+        {
+            setting.opt_in_namespaces = last.opt_in_namespaces;
+        }
         let has_chained = self.chained.as_ref().is_some_and(|all| !all.is_empty());
         match &self.beside {
             Some(_) if choice.overlay == Overlay::Off => Err(format!(
@@ -437,6 +445,13 @@ impl Values {
             ),
             _ => Ok(()),
         }
+    }
+
+    /// Returns the setting for running beside another network, if it lets every namespace ask for
+    /// Berth and the operator has chosen that.
+    pub fn open_beside(&mut self) -> Option<&mut Beside> {
+        let setting = self.beside.as_mut().filter(|_| self.is_opt_in_chosen)?;
+        (setting.serve == Serve::Chosen && setting.opt_in_namespaces == ["*"]).then_some(setting)
     }
 
     /// Returns a warning if a Helm value has no effect with the chosen network mode. `helm upgrade`

@@ -285,8 +285,9 @@ fn values_complete_a_decision() {
     assert_eq!(lists, ["10.244.0.0/16", "db", "*"]);
 }
 
-/// Promise: an install keeps its decisions when subnets are added. A list of namespaces that the user has set and then emptied is not
-/// filled again (the control).
+/// Promise: an install keeps its decisions when subnets are added, also a list of namespaces that
+/// the operator has narrowed. A list that the user has set and then emptied is not filled again
+/// (the control).
 #[test]
 fn added_subnets_keep_the_decisions() {
     let decision = Data::from([
@@ -318,6 +319,15 @@ fn added_subnets_keep_the_decisions() {
     let first = upgrade(&Data::new(), json!([]), json!({"namespaces": ["db"]}));
     let added = upgrade(&first, office.clone(), json!({"namespaces": ["db"]}));
     assert_eq!(main_plugin(&added), main_plugin(&first));
+
+    let mut protected = added.clone();
+    let setting = json!({"cidrs": ["10.244.0.0/16"], "optInNamespaces": ["bank"]});
+    protected.insert("beside.json".into(), setting.to_string());
+    let kept = upgrade(&protected, office.clone(), json!({"namespaces": ["db"]}));
+    assert_eq!(
+        main_plugin(&kept)["beside"]["optInNamespaces"],
+        json!(["bank"])
+    );
 
     let narrowed = upgrade(&added, office.clone(), json!({"optInNamespaces": ["shop"]}));
     let emptied = upgrade(&narrowed, office, json!({"namespaces": ["db"]}));
