@@ -20,9 +20,9 @@ curl() { partner curl --noproxy '*' --max-time 10 "$@"; }
 kubectl() {
   if [ "$1" = berth ]; then shift; berthctl "${@/#default\//$VSWITCH/}"; else outside kubectl --namespace "$VSWITCH" "$@"; fi
 }
-code_under() { # HEADING: prints the section's code, for a dual-stack cluster
+code_under() { # HEADING: prints the section's code, for a dual-stack cluster and the test's namespaces
   awk -v heading="$1" 'FNR == 1 { is_here = 0 } sub(/^##+ /, "") { is_here = $0 == heading } /^```/ { is_code = !is_code; next }
-    is_here && is_code { sub(/# ipv6Cidr/, "ipv6Cidr"); print }' deploy/docs/allowlist.md "${GUIDE:?}"
+    is_here && is_code { sub(/# ipv6Cidr/, "ipv6Cidr"); sub(/namespaces: \[default/, "namespaces: [office, public"); print }' deploy/docs/allowlist.md "${GUIDE:?}"
 }
 guide() { # HEADING
   local commands

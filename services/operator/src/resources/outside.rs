@@ -37,6 +37,12 @@ impl Outside {
         ]
     }
 
+    /// Returns true if the object asks the nodes to announce the subnet.
+    pub fn is_announced(&self) -> bool {
+        let announce = self.announce.as_deref().unwrap_or_default().trim();
+        !announce.is_empty() && !announce.eq_ignore_ascii_case("none")
+    }
+
     /// Returns the update mask paths of the fields that the object sets now, or has set before
     /// according to `status`.
     pub fn paths(&self, status: &Value) -> Vec<String> {

@@ -62,6 +62,14 @@ impl Spec for VSwitch {
             row.available
         };
         let outside = row.outside.unwrap_or_default();
+        // The servers warn if fencing `overlay` cannot move a vSwitch's addresses. A range that is
+        // set aside for outside hosts has that mode only as a default, so nothing is wrong with it.
+        let is_for_outside = self.outside.is_announced() && row.auto_assign == Some(false);
+        let warnings = if is_for_outside && self.fencing.is_empty() {
+            Vec::new()
+        } else {
+            row.warnings
+        };
         let row = Row {
             settings: json!({
                 "zone": row.zone, "cloudID": row.cloud_id, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr,
@@ -71,7 +79,7 @@ impl Spec for VSwitch {
             }),
             status: json!({"zone": row.zone, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr, "used": used.to_string(), "free": free}),
             is_used: used > 0,
-            warnings: row.warnings,
+            warnings,
             unservable: None,
         };
         Ok(self.outside.describe(row, &outside, at.status))
