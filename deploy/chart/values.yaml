@@ -161,6 +161,7 @@ server:
   nodeSelector: {}
   # StorageClass for the servers' data. Empty: use hostPath, and copy a server's data when its node is drained or deleted.
   # Your storage driver must work without the pod network, because the servers start first.
+  # An upgrade cannot change these three values (../docs/upgrades.md#change-the-servers-volumes).
   storageClass: ""
   hostPath: /var/lib/berth
   size: 10Gi
@@ -199,6 +200,9 @@ flows:
 agent:
   # Name of a copy of Terway's ConfigMap eni-config in this namespace.
   eniConfig: ""
+  # Where a node reads a new pod's labels (../docs/network-policy.md#new-pods): runtime, or api-server, which lets it read every pod.
+  # Empty: runtime, unless Helm sees a node with CRI-O, Docker or a containerd before 1.6.9.
+  podSource: ""
   resources:
     # The eBPF maps count too. With network.dataPath=v1, 32Mi cover an idle agent.
     requests: {cpu: 20m, memory: 96Mi}

@@ -21,8 +21,8 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
-  {{- if or (ne (include "berth.policy" .) "off") (include "berth.effectiveBeside" .) (include "berth.isAutomatic" .) }}
-  # A new pod's labels and annotations, without the operator. A node can read a pod whose name it knows, but cannot list pods.
+  {{- if include "berth.nodesMayReadPods" . }}
+  # A new pod's labels and annotations, where containerd cannot give them. A node can read any pod whose name it knows.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get]
@@ -130,6 +130,8 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_HOSTS_FILE
               value: /var/lib/berth-agent/hosts
+            - name: BERTH_POD_SOURCE
+              value: {{ include "berth.podSource" . }}
             {{- include "berth.apiServerEnv" . | nindent 12 }}
             {{- include "berth.besideVariable" . | trim | nindent 12 }}
             - name: BERTH_CLUSTER
@@ -255,7 +257,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
-        # It asks the runtime for its CNI folders and writes there, so it has the node's root, and no token.
+        # It asks the runtime for new pods' labels and for its CNI folders, and writes there. So it has the node's root, and no token.
         - name: install
           {{- include "berth.image" . | nindent 10 }}
           command: [berth-operator, install]

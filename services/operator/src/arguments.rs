@@ -14,6 +14,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 use crate::certificates::Clients;
 use crate::credentials::Credentials;
 pub use crate::network::PolicyMode;
+use crate::node::PodSource;
 use crate::own_files::OwnFiles;
 use crate::uninstall::Awaited;
 use crate::{Error, lease};
@@ -136,6 +137,9 @@ pub enum Command {
         /// container that runs before the agent
         #[arg(long)]
         certificate_only: bool,
+        /// Where to read a new pod's labels and annotations
+        #[arg(long, env = "BERTH_POD_SOURCE", default_value = "api-server")]
+        pod_source: PodSource,
     },
     /// Install berth-cni and the CNI configuration in the folders that the node's container runtime
     /// uses, and restore them if they are removed. Run this in a privileged container that can see

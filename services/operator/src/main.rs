@@ -61,7 +61,8 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
         Some(Command::Node {
             node,
             certificate_only,
-        }) => runtime.block_on(node::run(arguments, node, *certificate_only)),
+            pod_source,
+        }) => runtime.block_on(node::run(arguments, node, *certificate_only, *pod_source)),
         Some(Command::Install(node)) => runtime.block_on(node::install(arguments, node)),
         Some(Command::Survey(node)) => runtime
             .block_on(network_probe::run(node))

@@ -7,7 +7,9 @@
 
 mod clock;
 mod deletion;
+mod lookup_socket;
 mod pod_lookup;
+mod runtime_pods;
 
 use std::path::{Path, PathBuf};
 
@@ -21,10 +23,16 @@ use crate::Error;
 use crate::arguments::Arguments;
 use crate::certificates::{ClientCertificate, Probe};
 use crate::run::shutdown_signal;
+pub use pod_lookup::PodSource;
 
 /// Runs `berth-operator node` until a signal stops it, which counts as success. Installed files are
 /// left in place, because running pods depend on them.
-pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> Result<(), Error> {
+pub async fn run(
+    arguments: &Arguments,
+    node: &Node,
+    certificate_only: bool,
+    pod_source: PodSource,
+) -> Result<(), Error> {
     let files = arguments.berth.own_files("node")?;
     let name = format!("node/{}", node.name);
     let certificate = ClientCertificate::new(name, files, arguments.kubeconfig.clone());
@@ -45,7 +53,7 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
         never = clock::watch(&node.name, arguments.kubeconfig.as_deref()) => match never {},
         never = crate::servers::mirror(arguments, None, |map| drop(hosts.send_replace(map.clone()))) => match never {},
         never = crate::servers::folder_search::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
-        never = pod_lookup::serve(node, arguments.kubeconfig.as_deref()) => match never {},
+        never = pod_lookup::serve(node, pod_source, arguments.kubeconfig.as_deref()) => match never {},
         never = Installer::new(installation, None).run() => match never {},
         () = Box::pin(deletion::report_when_stopped(node, arguments.kubeconfig.as_deref(), stopped)) => Ok(()),
     }
@@ -63,7 +71,8 @@ pub async fn install(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     let socket = runtime::enter_node().map_err(Error::Node)?;
     removal::discard_verdict(node);
     tokio::select! {
-        never = Installer::new(installation, socket).run() => match never {},
+        never = Installer::new(installation, socket.clone()).run() => match never {},
+        never = runtime_pods::serve(node, socket.as_deref()) => match never {},
         never = crate::servers::folder_search::list_folders(arguments.chart.volumes.as_deref(), &node.socket) => match never {},
         () = stopped => {}
     }

@@ -17,6 +17,7 @@ pub mod installer;
 pub mod network_probe;
 pub mod removal;
 pub mod runtime;
+pub mod sandbox;
 
 mod conflist;
 mod foreign;

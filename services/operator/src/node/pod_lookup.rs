@@ -1,51 +1,38 @@
-//! Looks up pods in Kubernetes for two local programs, each through its own Unix socket:
+//! Looks up pods for two local programs, each through its own Unix socket:
 //! - The agent gets a pod's labels and the NetworkPolicies of its namespace. So a new pod can start
 //!   even if the leading operator is down.
 //! - berth-cni gets a pod's annotations, which Multus does not pass on to it.
 //!
-//! Each lookup is a consistent read from the API server. A watch could lag, and would need
-//! permission to list all pods.
+//! Each lookup reads the current state, because a watch could lag.
 
 use std::convert::Infallible;
-use std::error::Error;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::Duration;
 
+use berth_operator_node::Node;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NetworkPolicyFact, PodFact, PodLookup, PolicyPod};
+use clap::ValueEnum;
 use kube::Client;
 use kube::api::{GetParams, ListParams};
 use kube::core::Request;
-use prost::Message;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::warn;
 
+use super::{lookup_socket, runtime_pods};
 use crate::failure::{Failure, NOT_FOUND, with_timeout};
 use crate::objects::{NetworkPolicy, Object, Pod};
 use crate::pauses::Backoff;
 use crate::{chain, cluster};
-use berth_operator_node::Node;
 
-/// The file mode of the lookup sockets, which lets only their owner connect.
-const OWNER_ONLY: u32 = 0o600;
-/// The maximum number of bytes to read from a lookup request. A request only identifies one pod, so
-/// it is small.
-const REQUEST_BYTES_MAX: u64 = 4_096;
-
-/// The program that a lookup comes from. Each has its own socket, and both use the protocol
-/// described at `PodLookup` in network_policy.proto.
-#[derive(Clone, Copy)]
-enum Caller {
-    /// The agent, which gets the namespace's NetworkPolicies, and also the pod if there are any
-    /// policies.
-    Agent,
-    /// berth-cni, which gets only the pod. This lookup therefore needs no permission to list
-    /// policies.
-    Plugin,
+/// Where a node reads a new pod's labels and annotations.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum PodSource {
+    /// From containerd, through `berth-operator install`
+    Runtime,
+    /// From Kubernetes, which needs the right to get every pod
+    ApiServer,
 }
 
 #[derive(Deserialize)]
@@ -55,126 +42,91 @@ struct PolicyList {
     items: Option<Vec<NetworkPolicy>>,
 }
 
-pub async fn serve(node: &Node, kubeconfig: Option<&Path>) -> Infallible {
+struct Lookups<'a> {
+    kubernetes: Client,
+    node: &'a Node,
+    source: PodSource,
+}
+
+/// Runs forever, answering the lookups of the agent and of berth-cni.
+pub async fn serve(node: &Node, source: PodSource, kubeconfig: Option<&Path>) -> Infallible {
+    let lookups = Lookups {
+        kubernetes: create_client(kubeconfig).await,
+        node,
+        source,
+    };
+    let for_agent = node.socket.with_file_name("pods.sock");
+    let for_plugin = node.socket.with_file_name("annotations.sock");
+    tokio::select! {
+        never = lookup_socket::serve(&for_agent, async |pod| lookups.for_agent(&pod).await) => never,
+        never = lookup_socket::serve(&for_plugin, async |pod| lookups.for_plugin(&pod).await) => never,
+    }
+}
+
+/// Creates the Kubernetes client, and retries until that succeeds.
+async fn create_client(kubeconfig: Option<&Path>) -> Client {
     let mut pauses = Backoff::new();
     loop {
-        let began = Instant::now();
-        let Err(failure) = listen(node, kubeconfig)
-            .await
-            .map_err(|error| chain(&*error));
-        warn!(
-            failure,
-            "cannot look pods up for berth-agent and berth-cni; check that the folder of --socket is writable. Trying again"
-        );
-        sleep(pauses.next_delay(began.elapsed())).await;
-    }
-}
-
-async fn listen(node: &Node, kubeconfig: Option<&Path>) -> Result<Infallible, Box<dyn Error>> {
-    let kubernetes = cluster::client(kubeconfig).await?;
-    let for_agent = bind(&node.socket.with_file_name("pods.sock"))?;
-    let for_plugin = bind(&node.socket.with_file_name("annotations.sock"))?;
-    loop {
-        let (stream, caller) = tokio::select! {
-            accepted = for_agent.accept() => (accepted?.0, Caller::Agent),
-            accepted = for_plugin.accept() => (accepted?.0, Caller::Plugin),
-        };
-        tokio::spawn(answer(
-            stream,
-            caller,
-            kubernetes.clone(),
-            node.name.clone(),
-        ));
-    }
-}
-
-fn bind(path: &Path) -> std::io::Result<UnixListener> {
-    // Remove the socket of an earlier run. If that fails, the bind below reports the error.
-    drop(fs::remove_file(path));
-    let listener = UnixListener::bind(path)?;
-    fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY))?;
-    Ok(listener)
-}
-
-/// Reads one lookup request from `stream`, and writes the answer. A failed lookup is returned in
-/// the answer, and the client logs it.
-async fn answer(
-    mut stream: UnixStream,
-    caller: Caller,
-    kubernetes: Client,
-    node: String,
-) -> std::io::Result<()> {
-    let mut request = Vec::new();
-    (&mut stream)
-        .take(REQUEST_BYTES_MAX)
-        .read_to_end(&mut request)
-        .await?;
-    let pod = PolicyPod::decode(&request[..]).ok();
-    let found = match pod.filter(|pod| is_name(&pod.namespace) && is_name(&pod.name)) {
-        Some(pod) => match caller {
-            Caller::Agent => look_up(&kubernetes, &pod, &node)
-                .await
-                .map_err(|failure| chain(&failure)),
-            Caller::Plugin => look_up_annotations(&kubernetes, &pod, &node).await,
-        },
-        None => Err("the pod's namespace or name is not valid in Kubernetes".to_owned()),
-    };
-    let answer = found.unwrap_or_else(|error| PodLookup {
-        error,
-        ..PodLookup::default()
-    });
-    stream
-        .write_all(&answer.encode_length_delimited_to_vec())
-        .await
-}
-
-/// Returns true if `text` has only the characters of a Kubernetes object name. The check matters
-/// because the name becomes part of a URL.
-fn is_name(text: &str) -> bool {
-    text.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && text
-            .chars()
-            .all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter))
-}
-
-async fn look_up(kubernetes: &Client, pod: &PolicyPod, node: &str) -> Result<PodLookup, Failure> {
-    let mut found = PodLookup {
-        policies: list_policies(kubernetes, &pod.namespace).await?,
-        ..PodLookup::default()
-    };
-    if !found.policies.is_empty() {
-        found.pod = get_pod(kubernetes, pod)
-            .await?
-            .filter(|fact| fact.node == node);
-    }
-    Ok(found)
-}
-
-/// Looks up a pod for berth-cni, which chooses the pod's network from its annotations.
-///
-/// The node and uid must match, so that the annotations of another pod with the same name are never
-/// used. Failures are logged here, because container runtimes discard a plugin's log.
-async fn look_up_annotations(
-    kubernetes: &Client,
-    pod: &PolicyPod,
-    node: &str,
-) -> Result<PodLookup, String> {
-    let reason = match get_pod(kubernetes, pod).await {
-        Ok(Some(fact)) if fact.node == node && (pod.uid.is_empty() || fact.uid == pod.uid) => {
-            return Ok(PodLookup {
-                pod: Some(fact),
-                ..PodLookup::default()
-            });
+        match cluster::client(kubeconfig).await {
+            Ok(client) => return client,
+            Err(error) => warn!(
+                failure = chain(&error),
+                "cannot look pods up for berth-agent and berth-cni; check this container's Kubernetes token. Trying again"
+            ),
         }
-        Ok(_) => "Kubernetes has no such pod on this node".to_owned(),
-        Err(failure) => chain(&failure),
-    };
-    warn!(
-        pod = format!("{}/{}", pod.namespace, pod.name),
-        reason,
-        "cannot read a pod's annotations, so it gets the other network; if it asks for Berth, remove the cause and re-create it"
-    );
-    Err(reason)
+        sleep(pauses.next_delay(Duration::ZERO)).await;
+    }
+}
+
+// === impl Lookups ===
+
+impl Lookups<'_> {
+    /// Returns the NetworkPolicies of the pod's namespace, and also the pod if there are any.
+    async fn for_agent(&self, pod: &PolicyPod) -> Result<PodLookup, String> {
+        let policies = list_policies(&self.kubernetes, &pod.namespace).await;
+        let mut found = PodLookup {
+            policies: policies.map_err(|failure| chain(&failure))?,
+            ..PodLookup::default()
+        };
+        if !found.policies.is_empty() {
+            found.pod = self.find_on_node(pod).await?;
+        }
+        Ok(found)
+    }
+
+    /// Looks up a pod for berth-cni, which chooses the pod's network from its annotations.
+    ///
+    /// The uid must match, so that the annotations of another pod with the same name are never
+    /// used. Failures are logged here, because container runtimes discard a plugin's log.
+    async fn for_plugin(&self, pod: &PolicyPod) -> Result<PodLookup, String> {
+        let reason = match self.find_on_node(pod).await {
+            Ok(Some(fact)) if pod.uid.is_empty() || fact.uid == pod.uid => {
+                return Ok(PodLookup {
+                    pod: Some(fact),
+                    ..PodLookup::default()
+                });
+            }
+            Ok(_) => "Kubernetes has no such pod on this node".to_owned(),
+            Err(reason) => reason,
+        };
+        warn!(
+            pod = format!("{}/{}", pod.namespace, pod.name),
+            reason,
+            "cannot read a pod's annotations, so it gets the other network; if it asks for Berth, remove the cause and re-create it"
+        );
+        Err(reason)
+    }
+
+    /// Returns the pod, or `None` if Kubernetes has no pod with its name on this node.
+    async fn find_on_node(&self, pod: &PolicyPod) -> Result<Option<PodFact>, String> {
+        match self.source {
+            PodSource::Runtime => runtime_pods::get(self.node, pod).await.map(Some),
+            PodSource::ApiServer => match get_pod(&self.kubernetes, pod).await {
+                Ok(found) => Ok(found.filter(|fact| fact.node == self.node.name)),
+                Err(failure) => Err(chain(&failure)),
+            },
+        }
+    }
 }
 
 async fn list_policies(

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use berth_address::parse;
 use berth_conventions::annotations::NETWORK_STATUS;
+use berth_operator_node::sandbox::Sandbox;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NamedPort, PodAddresses, PodFact};
 use serde::Deserialize;
@@ -87,6 +88,36 @@ struct NetworkStatus {
 // === impl Pod ===
 
 impl Pod {
+    /// Describes a pod by its sandbox on `node`. A sandbox does not show the pod's named ports, its
+    /// containers' capabilities, or later changes to its labels.
+    pub fn fact_from_sandbox(sandbox: Sandbox, node: &str) -> PodFact {
+        let config = sandbox.config;
+        let mut pod = Self {
+            metadata: Metadata {
+                labels: config.labels,
+                annotations: config.annotations,
+                ..Metadata::default()
+            },
+            spec: Spec {
+                runtime_class_name: sandbox.runtime_handler,
+                ..Spec::default()
+            },
+            status: Status::default(),
+        };
+        let is_privileged = config.linux.security_context.privileged;
+        let privileged = is_privileged.then(|| "a container is privileged".to_owned());
+        PodFact {
+            unconfined: pod.own_kernel_reason().or(privileged).unwrap_or_default(),
+            annotations: pod.metadata.take_berth_annotations(),
+            labels: pod.metadata.labels,
+            namespace: config.metadata.namespace,
+            name: config.metadata.name,
+            uid: config.metadata.uid,
+            node: node.to_owned(),
+            ..PodFact::default()
+        }
+    }
+
     /// Returns the pod's controller as "KIND/NAME", such as "StatefulSet/web", or an empty string
     /// if it has none.
     ///

@@ -199,8 +199,9 @@ async fn an_upgrade_waits_for_a_choice() {
     assert_eq!(recorded_mode(&api), "audit");
 }
 
-/// Promise: with the chart's rights and no operator, a node learns its own pods and their namespace's policies. It tells its agent
-/// and berth-cni nothing of other pods, and a failure never reads as "no policies".
+/// Promise: by default, a node's token reads no pod. With `agent.podSource=api-server` and no
+/// operator, a node learns its own pods and their namespace's policies. It tells its agent and
+/// berth-cni nothing of other pods, and a failure never reads as "no policies".
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_looks_up_its_own_pods() {
     let api = Api::start().await;
@@ -210,6 +211,15 @@ async fn a_node_looks_up_its_own_pods() {
     );
     api.apply(&format!("{POLICY}---{POD}---{own}  nodeName: worker-1"))
         .expect("accepted");
+    let read = [
+        "get",
+        "pod/db-1",
+        "--namespace=shop",
+        "--as=system:serviceaccount:berth:berth-agent",
+    ];
+    let refusal = api.run("kubectl", &read, "").expect_err("it has no right");
+    assert!(refusal.contains("Forbidden"), "{refusal}");
+    api.helm(&["agent.podSource=api-server"]).expect("accepted");
     let folder = tempfile::tempdir().expect("a folder");
     let paths = [
         "socket",

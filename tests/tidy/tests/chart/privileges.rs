@@ -113,7 +113,11 @@ fn manifests() -> [String; 3] {
     let text = fs::read_to_string(&hooks).expect("readable");
     fs::write(hooks, text.replace("(lookup ", "(list ")).expect("written");
     [
-        &[PLAIN[0], "network.beside.cidrs=192.168.0.0/16"][..],
+        &[
+            PLAIN[0],
+            "network.beside.cidrs=192.168.0.0/16",
+            "agent.podSource=api-server",
+        ][..],
         &[
             VSWITCHES,
             "network.dataPath=v2",
