@@ -65,6 +65,11 @@ impl Containerd {
         containerd
     }
 
+    /// Returns the URL of containerd's socket.
+    pub fn socket(&self) -> String {
+        format!("unix://{}/containerd.sock", self.folder.path().display())
+    }
+
     /// `kill -9`, then the same one again on the same folder.
     pub fn restart(&mut self) {
         self.child.kill().expect("it is ours");

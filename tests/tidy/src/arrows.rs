@@ -164,6 +164,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-cloud-sim",
             "berth-datapath",
             "berth-domain",
+            "berth-operator-node",
             "berth-proto",
             "berth-testkit",
         ],

@@ -54,6 +54,17 @@ impl Pod {
         };
         Self { config }
     }
+
+    /// Gives the pod the label `app`, and the labels that the kubelet adds.
+    pub fn with_app(mut self, app: &str) -> Self {
+        let labels = [
+            ("app", app),
+            ("io.kubernetes.pod.name", &self.config.hostname),
+        ];
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        self.config.labels.extend(labels);
+        self
+    }
 }
 
 // === impl Cri ===

@@ -5,6 +5,8 @@ use std::thread;
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::{Node, connections_to, on_a_changing_node, on_a_node};
 use berth_cni_tests::runtime::{Containerd, Pod};
+use berth_operator_node::sandbox;
+use berth_proto::v1::PolicyPod;
 use rustix::process::Signal;
 
 const CIDR: &str = "203.0.113.0/24";
@@ -137,5 +139,54 @@ fn a_refusal_reaches_the_kubelet() {
             .expect_err("there is no other");
         assert!(status.message().contains("EXHAUSTED"), "{status}");
         assert_eq!(node.admin.allocations().len(), 1);
+    });
+}
+
+/// Promise: containerd gives a pod's labels while the pod's ADD still runs, and never those of an
+/// earlier pod with the same name. CRI does not list the new sandbox yet (the control).
+#[test]
+fn labels_are_known_during_the_add() {
+    on_a_changing_node(CIDR, GATEWAY, |node| {
+        let endpoint = node.cluster.endpoints().remove(0);
+        let containerd = Containerd::start(node);
+        let cri = &containerd.cri;
+        let tokio = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
+        let labels_of = |uid: &str| {
+            let pod = PolicyPod {
+                namespace: "shop".into(),
+                name: "db-0".into(),
+                uid: uid.into(),
+            };
+            let found = tokio.block_on(async {
+                let channel = sandbox::channel(&containerd.socket()).expect("a URL");
+                sandbox::find(&channel, &pod).await
+            });
+            let found = found.expect("containerd answers")?;
+            Some(Vec::from_iter(found.config.labels))
+        };
+        let earlier = cri.run(&Pod::new("db-0", "uid-0", 1).with_app("old"));
+        let earlier = earlier.expect("a sandbox");
+        cri.stop(&earlier).expect("stopped");
+        until("earlier calls have ended", || {
+            connections_to(&endpoint) == 0
+        });
+        assert_eq!(labels_of("uid-1"), None);
+
+        node.signal_server(Signal::STOP);
+        thread::scope(|scope| {
+            let start = scope.spawn(|| cri.run(&Pod::new("db-0", "uid-1", 0).with_app("db")));
+            until("the plugin waits for the server", || {
+                connections_to(&endpoint) > 0
+            });
+            let labels = labels_of("uid-1");
+            let listed = cri.sandboxes();
+            node.signal_server(Signal::CONT);
+            assert_eq!(labels, Some(vec![("app".into(), "db".into())]));
+            assert_eq!(listed.expect("a list"), [earlier]);
+            start.join().expect("no panic").expect("a sandbox");
+        });
     });
 }
