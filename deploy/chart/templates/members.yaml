@@ -31,6 +31,9 @@ spec:
         resources: [statefulsets, statefulsets/scale, daemonsets, deployments]
         resourceNames: [berth, berth-agent, berth-operator]
   variables:
+    - name: isCurrent
+      expression: >-
+        {{- include "berth.isParameterCurrent" . | nindent 8 }}
     - name: needed
       expression: int(params.data.minReplicas)
     - name: value
@@ -44,7 +47,7 @@ spec:
     - name: isSizeTooLow
       expression: variables.size > 0 && variables.size < variables.needed && variables.size < dyn(oldObject).spec.?replicas.orValue(0)
   validations:
-    - expression: "!variables.isValueTooLow && !variables.isSizeTooLow"
+    - expression: "!variables.isCurrent || !variables.isValueTooLow && !variables.isSizeTooLow"
       message: {{ quote $refusal }}
 ---
 apiVersion: {{ $api }}

@@ -30,7 +30,7 @@ spec:
       - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [statefulsets], resourceNames: [berth]}
       - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [daemonsets], resourceNames: [berth-agent]}
       - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [deployments], resourceNames: [berth-operator]}
-      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [configmaps], resourceNames: [berth-network, berth-server]}
+      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [configmaps], resourceNames: [berth-network, berth-server, berth-version]}
       - apiGroups: [rbac.authorization.k8s.io]
         apiVersions: [v1]
         operations: [UPDATE]
@@ -47,6 +47,9 @@ spec:
       expression: object.metadata.?annotations[?'meta.helm.sh/release-namespace'].orValue('{{ $namespace }}') == '{{ $namespace }}'
   # Each list has two items: one for the new object, and one for the object that it replaces.
   variables:
+    - name: isCurrent
+      expression: >-
+        {{- include "berth.isParameterCurrent" . | nindent 8 }}
     - name: needed
       expression: int(params.data.clusterVersion)
     - name: isAllowed
@@ -101,7 +104,12 @@ spec:
         variables.byImage[0] < variables.needed &&
         variables.releases[0] != variables.releases[1] && variables.byImage[0] <= variables.byImage[1]
   validations:
-    - expression: variables.isAllowed || !(variables.isChartTooOld || variables.isImageTooOld || variables.isRepeated)
+    # The operator expects this refusal of a dry run. It shows that the API server has the current ConfigMap.
+    - expression: >-
+        !object.metadata.?annotations[?'berth.io/guard-probe'].hasValue() ||
+        params.metadata.resourceVersion != oldObject.metadata.resourceVersion
+      message: the annotation berth.io/guard-probe is reserved for the operator's test of this policy; remove it
+    - expression: variables.isAllowed || !variables.isCurrent || !(variables.isChartTooOld || variables.isImageTooOld || variables.isRepeated)
       messageExpression: >-
         'this release of Berth cannot read the data, which have cluster version ' + string(variables.needed) + (
           request.resource.resource != 'statefulsets' ? '. Keep the newer release; see "Go back" in docs/upgrades.md' :

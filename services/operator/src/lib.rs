@@ -40,6 +40,7 @@ mod failure;
 mod feed;
 mod follower;
 mod former_holders;
+mod guard_records;
 mod health;
 mod key;
 mod known;

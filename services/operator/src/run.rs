@@ -21,8 +21,8 @@ use crate::resources::Kind;
 use crate::runner::Runner;
 use crate::scheduling::Scheduling;
 use crate::{
-    Error, blocking_webhooks, cluster, remaining_enis, resources, servers, subnets, uninstall,
-    version_guard,
+    Error, blocking_webhooks, cluster, guard_records, remaining_enis, resources, servers, subnets,
+    uninstall, version_guard,
 };
 
 /// The name that identifies this operator to the servers as the source of its reports about
@@ -143,6 +143,7 @@ async fn wait_and_lead(
         never = uninstall::delete_leftovers(arguments, kubernetes, runner) => match never {},
         never = optional(network.as_mut().map(|network| network.keep_updated(runner))) => match never {},
         never = Box::pin(blocking_webhooks::report(kubernetes, namespace, runner)), if arguments.chart.network.is_some() => match never {},
+        never = Box::pin(guard_records::keep_current(kubernetes, namespace, runner)), if arguments.chart.publish_version => match never {},
         never = relist => match never {},
         () = &mut stopped => Ok(()),
     };

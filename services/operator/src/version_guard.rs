@@ -9,17 +9,16 @@ use std::time::Duration;
 
 use berth_client::Client;
 use berth_proto::v1::ClusterStatusRequest;
-use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{ListParams, ObjectMeta, PostParams};
-use kube::{Api, Resource, ResourceExt};
+use kube::api::{ObjectMeta, PostParams};
+use kube::{Api, ResourceExt};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::failure::{Failure, with_timeout};
+use crate::guard_records::{self, VERSION as CONFIG_MAP};
 use crate::runner::Runner;
 
-const CONFIG_MAP: &str = "berth-version";
 const CLUSTER_ID: &str = "clusterId";
 const CLUSTER_VERSION: &str = "clusterVersion";
 /// An annotation on the ConfigMap berth-version. An administrator sets it to `true` in order to
@@ -114,24 +113,18 @@ async fn store(
         }
         return Ok(());
     }
-    // Make the servers' StatefulSet the owner of the ConfigMap. An uninstall then deletes the
-    // ConfigMap, so that the admission policy no longer refuses any release. We use a list request,
-    // because the operator's role does not allow `get` on StatefulSets.
-    let sets = Api::<StatefulSet>::namespaced(kubernetes.clone(), namespace);
-    let by_name = ListParams::default().fields("metadata.name=berth");
-    let found = with_timeout(sets.list_metadata(&by_name)).await?;
-    let Some(owner) = found.items.first().and_then(|set| set.owner_ref(&())) else {
+    let Some(servers) = guard_records::find_servers(kubernetes, namespace).await? else {
         return Ok(());
     };
     let new = ConfigMap {
         metadata: ObjectMeta {
             name: Some(CONFIG_MAP.to_owned()),
-            owner_references: Some(vec![owner]),
             ..ObjectMeta::default()
         },
         data: Some(reported.to_data()),
         ..ConfigMap::default()
     };
+    let new = guard_records::renew(new, &servers);
     with_timeout(config_maps.create(&options, &new)).await?;
     Ok(())
 }

@@ -135,3 +135,42 @@ async fn the_operator_publishes_the_cluster_version() {
     );
     operator.stop().await;
 }
+
+/// Promise: the policy ignores a ConfigMap that is older than the StatefulSet, because it may be
+/// the API server's copy from a deleted install. The operator renews a ConfigMap that still exists,
+/// and gives it the new owner. The policy then refuses again (the control), also the operator's
+/// probe.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_this_installs_record_counts() {
+    let world = World::start().await;
+    let api = &world.api;
+    api.kubectl(
+        "--namespace=berth create configmap berth-version --from-literal=clusterVersion=99",
+    );
+    let go_back = || {
+        let command = "kubectl set image statefulset/berth --dry-run=server berthd=berth:0.7.0";
+        run(api, command, "")
+    };
+    eventually("0.7.0 is refused", async || go_back().err()).await;
+
+    let record = api.kubernetes.get(RECORD).await.expect("created");
+    let manifest = api.kubectl("--namespace=berth get statefulset/berth --output=json");
+    // Creation times are in whole seconds.
+    let servers = eventually("the StatefulSet is newer", async || {
+        run(api, "kubectl replace --force --filename=-", &manifest).expect("replaced");
+        let servers = api.kubernetes.get(SERVERS).await?;
+        let created = |object: &Value| object["metadata"]["creationTimestamp"].to_string();
+        (created(&servers) > created(&record)).then_some(servers)
+    })
+    .await;
+    go_back().expect("the record may be left over");
+
+    let _operator = world.operator(&["--publish-version"]);
+    eventually("0.7.0 is refused again", async || go_back().err()).await;
+    let record = api.kubernetes.get(RECORD).await.expect("it stays");
+    let owners = items(&record["metadata"]["ownerReferences"]);
+    assert_eq!(owners[0]["uid"], servers["metadata"]["uid"]);
+    let probe = "kubectl annotate configmap/berth-version --dry-run=server berth.io/guard-probe=";
+    let refusal = eventually("the probe is refused", async || run(api, probe, "").err()).await;
+    assert!(refusal.contains("berth.io/guard-probe"), "{refusal}");
+}
