@@ -82,6 +82,20 @@ roll a failed upgrade back; in values.yaml, --reuse-values would miss them. */}}
 {{- toJson $subnets }}
 {{- end }}
 
+{{/* Fails if cloud.ipv6 changes for a vSwitch that pods use. A cloud's vSwitch cannot gain or lose IPv6. */}}
+{{- define "berth.checkCloudFamilies" }}
+{{- $before := dig "data" "subnets.json" "[]" (lookup "v1" "ConfigMap" .Release.Namespace "berth-network") | fromJsonArray }}
+{{- range $subnet := include "berth.cloudSubnets" . | fromJsonArray }}
+  {{- range $before }}
+    {{- if and (eq .name $subnet.name) (ne (hasKey . "ipv6Cidr") (hasKey $subnet "ipv6Cidr")) }}
+      {{- if ne (dig "status" "used" "0" (lookup "berth.io/v1beta1" "VSwitch" "" .name)) "0" }}
+        {{- fail (printf "cloud.ipv6 was %t, and an upgrade cannot change it while pods use the vSwitch %s. Set it back, or replace that vSwitch by another one in cloud.vSwitches and cloud.pools" (hasKey . "ipv6Cidr") .name) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Takes the values' network and the recorded choice. The kind of network for pods on ENIs, as in berth.choice. */}}
 {{- define "berth.choiceOfVpc" }}
 {{- $network := first . }}

@@ -1,8 +1,8 @@
-{{/* Takes the root and a component's name. The policy in members.yaml reads this annotation of the component's workload. */}}
+{{/* Takes the root and a component's name. The policies in members.yaml and storage.yaml read these annotations of the component's workload. */}}
 {{- define "berth.workloadMetadata" -}}
 {{- $root := first . }}
 {{- $values := get $root.Values (last .) }}
-{{- $own := dict "berth.io/replicas" $root.Values.replicas }}
+{{- $own := dict "berth.io/replicas" $root.Values.replicas "berth.io/storage" (include "berth.storage" $root) }}
 {{- if and (eq (last .) "server") (include "berth.followsNodes" $root) }}
   {{- $_ := set $own "berth.io/follows-nodes" (include "berth.followsNodes" $root) }}
 {{- end }}

@@ -3,6 +3,7 @@
 {{- include "berth.checkAutomatic" . }}
 {{- include "berth.checkOutside" . }}
 {{- include "berth.checkBeside" . }}
+{{- include "berth.checkCloudFamilies" . }}
 {{- $names := list }}
 {{- $routes := list }}
 {{- $subnets := list }}

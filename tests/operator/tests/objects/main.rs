@@ -23,6 +23,7 @@ mod rollout;
 mod scheduling;
 mod services;
 mod shared;
+mod storage;
 mod tenants;
 mod terway;
 mod values;

@@ -81,7 +81,6 @@ async fn a_rollout_waits_for_a_server_that_is_down() {
         patch(&api, "statefulset/berth", r#"{"spec":{"replicas":0}}"#);
         eventually("scaling down is no rollout", goes_on).await;
 
-        // The policy never works again on this API server, so no other test may depend on it.
         api.kubectl("delete validatingadmissionpolicybinding berth-rollout.berth");
         let refusal = api.helm(&[]).expect_err("nothing would hold this upgrade");
         assert!(refusal.contains("only two"), "{refusal}");
