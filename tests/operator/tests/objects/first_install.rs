@@ -126,13 +126,19 @@ async fn the_default_subnet_follows_the_values() {
     let running = upgrade(
         &world,
         running,
-        &format!("{OFFICE},defaultSubnet.cidr=10.144.0.0/14"),
+        &format!("{OFFICE},subnets[0].announce=link,defaultSubnet.cidr=10.144.0.0/14"),
     )
     .await;
     await_spec(api, json!({"zone": "default", "cidr": "10.144.0.0/14"})).await;
     api.reason("vswitches/office", "Applied").await;
     api.reason("vswitches/pods", "Applied").await;
     await_refusal(&world, false).await;
+    // An announced range warns of its fencing only if the user has asked for that mode.
+    let fenced = json!({"spec": {"fencing": "Overlay"}});
+    api.kubernetes
+        .patch(&path("vswitches/office"), &fenced)
+        .await;
+    api.reason("vswitches/office", "Warning").await;
 
     let _running = upgrade(&world, running, OFFICE).await;
     await_spec(api, json!({"zone": "default", "cidr": "10.144.0.0/16"})).await;
@@ -228,6 +234,7 @@ async fn calicos_current_kinds_are_read() {
     let beside = decide(&world).await;
     assert_eq!(beside["cidrs"], json!(["192.168.0.0/16"]));
     assert_eq!(beside["optInNamespaces"], json!(["*"]));
+    a_later_policy_keeps_only_berths_users(&world).await;
 
     for [api_version, kind] in [
         [calico, "GlobalNetworkPolicy"],
@@ -239,15 +246,36 @@ async fn calicos_current_kinds_are_read() {
     }
 }
 
-/// Promise: Helm's notes warn when an install with `subnets` takes the pods of a running network. Without such a network, or beside it,
-/// they do not (the controls).
+/// The namespace `shop` has claims, and `default` gets a pod that asks for Berth. The pod in
+/// `berth` does not ask (the control).
+async fn a_later_policy_keeps_only_berths_users(world: &World) {
+    let api = &world.api;
+    api.kubectl("run db --namespace=default --image=db --annotations=berth.io/vswitch=pods");
+    let kind = "GlobalNetworkPolicy";
+    create(api, "projectcalico.org/v3", kind, "later", json!({})).await;
+    let running = operator(world);
+    eventually("the list is narrowed", async || {
+        let read = "get configmap berth-node --namespace=berth --output=jsonpath={.data.conflist}";
+        let conflist: Value = serde_json::from_str(&api.kubectl(read)).expect("JSON");
+        let namespaces = &conflist["plugins"][0]["beside"]["optInNamespaces"];
+        (*namespaces == json!(["default", "shop"]))
+            .then_some(())
+            .ok_or(namespaces.to_string())
+    })
+    .await;
+    running.stop().await;
+    api.kubectl(&format!("delete {kind} later"));
+}
+
+/// Promise: Helm's notes say how to log in, and warn when an install with `subnets` takes the pods
+/// of a running network. Without such a network, or beside it, they do not warn (the controls).
 #[tokio::test(flavor = "multi_thread")]
 async fn the_notes_warn_of_a_takeover() {
     let api = Api::start().await;
     let warns = |values: &[&str]| {
-        api.helm(values)
-            .expect("accepted")
-            .contains("takes ALL new pods")
+        let notes = api.helm(values).expect("accepted");
+        assert!(notes.contains("kubectl berth login"), "{notes}");
+        notes.contains("takes ALL new pods")
     };
     assert!(!warns(&[]));
     let node = json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
