@@ -1577,10 +1577,6 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
-  # A new pod's labels and annotations, without the operator. A node can read a pod whose name it knows, but cannot list pods.
-  - apiGroups: [""]
-    resources: [pods]
-    verbs: [get]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list]
@@ -2030,6 +2026,7 @@ metadata:
   annotations:
     berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
+    "berth.io/storage": "berth 10Gi /var/lib/berth"
 spec:
   selector:
     matchLabels:
@@ -2089,6 +2086,8 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_HOSTS_FILE
               value: /var/lib/berth-agent/hosts
+            - name: BERTH_POD_SOURCE
+              value: runtime
             - name: BERTH_AGENT_BESIDE_CIDRS
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_BESIDE_CIDRS, optional: true}}
             - name: BERTH_CLUSTER
@@ -2203,7 +2202,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
-        # It asks the runtime for its CNI folders and writes there, so it has the node's root, and no token.
+        # It asks the runtime for new pods' labels and for its CNI folders, and writes there. So it has the node's root, and no token.
         - name: install
           image: "localhost/berth:0.10.0"
           imagePullPolicy: IfNotPresent
@@ -2260,6 +2259,7 @@ metadata:
   annotations:
     berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
+    "berth.io/storage": "berth 10Gi /var/lib/berth"
 spec:
   # The operator sets its own replicas: a second pod without a node would block every rollout.
   # The old pod has to go first: there may be no free node for one more.
@@ -2391,6 +2391,7 @@ metadata:
   annotations:
     berth.io/max-cluster-version: "13"
     "berth.io/replicas": "3"
+    "berth.io/storage": "berth 10Gi /var/lib/berth"
 spec:
   serviceName: berth
   replicas: 3
@@ -2666,6 +2667,10 @@ spec:
         resources: [statefulsets, statefulsets/scale, daemonsets, deployments]
         resourceNames: [berth, berth-agent, berth-operator]
   variables:
+    - name: isCurrent
+      expression: >-
+        [string(dyn(params).metadata.creationTimestamp), params.metadata.?annotations[?'berth.io/servers-created'].orValue('')].exists(time,
+          time >= string((oldObject != null ? dyn(oldObject) : dyn(namespaceObject)).metadata.creationTimestamp))
     - name: needed
       expression: int(params.data.minReplicas)
     - name: value
@@ -2679,7 +2684,7 @@ spec:
     - name: isSizeTooLow
       expression: variables.size > 0 && variables.size < variables.needed && variables.size < dyn(oldObject).spec.?replicas.orValue(0)
   validations:
-    - expression: "!variables.isValueTooLow && !variables.isSizeTooLow"
+    - expression: "!variables.isCurrent || !variables.isValueTooLow && !variables.isSizeTooLow"
       message: "this number of replicas would stop a server that is a member of the Berth cluster. Keep replicas=3, which works on any number of nodes. To go to one server: (1) see `kubectl berth member list`; berth-0 must run, and if it is a learner, run `kubectl berth member promote berth-0`; (2) run `kubectl berth member remove NAME-OR-ID` for each other member, silent ones first; (3) ten seconds later, set replicas=1; (4) run `kubectl --namespace berth delete --ignore-not-found persistentvolumeclaim data-berth-1 data-berth-2`. If all servers' data are gone, delete the ConfigMap berth-members instead"
 ---
 # The operator's right to patch pods/status would also cover a pod's phase, conditions and labels. This leaves only the removal of its addresses.
@@ -2777,6 +2782,52 @@ spec:
     - expression: "!variables.isRollout || !variables.isVoteAtRisk || params.status.?readyReplicas.orValue(0) >= params.spec.replicas"
       message: another Berth server is not ready, and restarting this one would cost the majority. The rollout continues when that server is ready; see its pod's events and log
 ---
+# Refuses other values for the servers' volumes where Helm cannot look into the cluster, and in a rollback. Tools apply the other objects
+# after Kubernetes has refused the StatefulSet, so the policy covers each workload.
+# Both objects outlive the release, for the same reason as those in rollout.yaml.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: berth-storage.berth
+  labels: {berth.io/owned: "true"}
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: apps/v1, kind: StatefulSet}
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "berth"}
+    resourceRules:
+      - apiGroups: [apps]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [statefulsets, daemonsets, deployments]
+        resourceNames: [berth, berth-agent, berth-operator]
+  variables:
+    - name: isCurrent
+      expression: >-
+        [string(dyn(params).metadata.creationTimestamp), params.metadata.?annotations[?'berth.io/servers-created'].orValue('')].exists(time,
+          time >= string((oldObject != null ? dyn(oldObject) : dyn(namespaceObject)).metadata.creationTimestamp))
+    - name: value
+      expression: object.metadata.?annotations[?'berth.io/storage'].orValue('')
+    - name: isChanged
+      expression: >-
+        variables.isCurrent && !has(params.metadata.deletionTimestamp) &&
+        !(variables.value in ['', oldObject.metadata.?annotations[?'berth.io/storage'].orValue('')])
+    # The class, the size and the folder.
+    - name: wanted
+      expression: variables.value.split(' ', 3)
+    - name: claim
+      expression: params.spec.volumeClaimTemplates[0].spec
+  validations:
+    - expression: >-
+        !variables.isChanged || variables.wanted[0] == variables.claim.storageClassName &&
+        params.spec.template.spec.volumes.all(volume, volume.name != 'berth-volumes' || volume.hostPath.path == variables.wanted[2])
+      message: "an upgrade cannot change server.storageClass or server.hostPath. Set it back, or move the data by a backup, during which static pods cannot start: (1) with the old value, set backup.s3 or backup.claim, and wait until `kubectl berth restore --plan` lists a backup there; (2) run `kubectl --namespace berth delete statefulset berth` and `kubectl --namespace berth delete --ignore-not-found persistentvolumeclaim data-berth-0 data-berth-1 data-berth-2`; (3) repeat this upgrade; (4) run `kubectl berth restore`. If Berth has never worked here, skip steps 1 and 4"
+    - expression: "!variables.isChanged || quantity(variables.wanted[1]).compareTo(quantity(dyn(variables.claim).resources.requests.storage)) == 0"
+      message: "an upgrade cannot change server.size. Set it back, or take these steps, which keep the data: (1) only to grow the volumes of a server.storageClass that allows expansion, run `kubectl --namespace berth get persistentvolumeclaims --selector app.kubernetes.io/name=berth,app.kubernetes.io/component=server --output name | xargs kubectl --namespace berth patch --patch '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"SIZE\"}}}}'`; (2) run `kubectl --namespace berth delete statefulset berth --cascade=orphan`, which leaves the servers running; (3) repeat this upgrade. Without server.storageClass, the size limits nothing"
+---
 # Refuses a rollback to a release that cannot read the servers' data. The operator writes their cluster version to the ConfigMap
 # berth-version. Tools apply the other objects after a refusal, so the policy also covers those that the running release depends on.
 # The policy and its binding outlive the release, because older releases lack them, and a revert must not prune them.
@@ -2800,7 +2851,7 @@ spec:
       - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [statefulsets], resourceNames: [berth]}
       - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [daemonsets], resourceNames: [berth-agent]}
       - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [deployments], resourceNames: [berth-operator]}
-      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [configmaps], resourceNames: [berth-network, berth-server]}
+      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [configmaps], resourceNames: [berth-network, berth-server, berth-version]}
       - apiGroups: [rbac.authorization.k8s.io]
         apiVersions: [v1]
         operations: [UPDATE]
@@ -2817,6 +2868,10 @@ spec:
       expression: object.metadata.?annotations[?'meta.helm.sh/release-namespace'].orValue('berth') == 'berth'
   # Each list has two items: one for the new object, and one for the object that it replaces.
   variables:
+    - name: isCurrent
+      expression: >-
+        [string(dyn(params).metadata.creationTimestamp), params.metadata.?annotations[?'berth.io/servers-created'].orValue('')].exists(time,
+          time >= string((oldObject != null ? dyn(oldObject) : dyn(namespaceObject)).metadata.creationTimestamp))
     - name: needed
       expression: int(params.data.clusterVersion)
     - name: isAllowed
@@ -2871,7 +2926,12 @@ spec:
         variables.byImage[0] < variables.needed &&
         variables.releases[0] != variables.releases[1] && variables.byImage[0] <= variables.byImage[1]
   validations:
-    - expression: variables.isAllowed || !(variables.isChartTooOld || variables.isImageTooOld || variables.isRepeated)
+    # The operator expects this refusal of a dry run. It shows that the API server has the current ConfigMap.
+    - expression: >-
+        !object.metadata.?annotations[?'berth.io/guard-probe'].hasValue() ||
+        params.metadata.resourceVersion != oldObject.metadata.resourceVersion
+      message: the annotation berth.io/guard-probe is reserved for the operator's test of this policy; remove it
+    - expression: variables.isAllowed || !variables.isCurrent || !(variables.isChartTooOld || variables.isImageTooOld || variables.isRepeated)
       messageExpression: >-
         'this release of Berth cannot read the data, which have cluster version ' + string(variables.needed) + (
           request.resource.resource != 'statefulsets' ? '. Keep the newer release; see "Go back" in docs/upgrades.md' :
@@ -2939,6 +2999,18 @@ metadata:
     helm.sh/resource-policy: keep
 spec:
   policyName: berth-rollout.berth
+  paramRef: {name: berth, namespace: berth, parameterNotFoundAction: Allow}
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: berth-storage.berth
+  labels: {berth.io/owned: "true"}
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  policyName: berth-storage.berth
   paramRef: {name: berth, namespace: berth, parameterNotFoundAction: Allow}
   validationActions: [Deny]
 ---
