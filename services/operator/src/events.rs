@@ -7,7 +7,7 @@
 mod due;
 
 mod warning;
-pub use warning::{event_metadata, warn_once, warning};
+pub use warning::{CLUSTER_EVENTS, event_metadata, warn_once, warning};
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

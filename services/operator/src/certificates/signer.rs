@@ -20,15 +20,13 @@ use super::secrets::Secrets;
 use super::trouble::Trouble;
 use super::verdict::{Order, Refusal, SIGNER, Verdict, has_condition, verdict};
 use crate::cache::Cache;
-use crate::events::warning;
+use crate::events::{CLUSTER_EVENTS, warning};
 use crate::failure::{FORBIDDEN, Failure, with_timeout};
 use crate::runner::Runner;
 
 /// How often all pending requests are processed again. This retries the requests whose update
 /// Kubernetes rejected.
 const RETRY_EVERY: Duration = Duration::from_secs(240);
-/// The namespace in which Kubernetes keeps the events of cluster-scoped objects.
-const EVENTS_NAMESPACE: &str = "default";
 
 /// Handles the CertificateSigningRequests that are addressed to Berth's signer.
 pub struct Signer {
@@ -45,7 +43,7 @@ impl Signer {
     pub fn new(kubernetes: &kube::Client, namespace: &str, clients: Clients) -> Self {
         Self {
             requests: Api::all(kubernetes.clone()),
-            events: Api::namespaced(kubernetes.clone(), EVENTS_NAMESPACE),
+            events: Api::namespaced(kubernetes.clone(), CLUSTER_EVENTS),
             namespace: namespace.to_owned(),
             clients,
         }

@@ -20,7 +20,7 @@ const NAME_BYTES_MAX: usize = 253;
 /// The namespace for events about cluster-scoped objects. Kubernetes allows only this one and
 /// `default`. Tenants often work in `default`, and these events name other tenants' pods and
 /// claims.
-const CLUSTER_EVENTS: &str = "kube-system";
+pub const CLUSTER_EVENTS: &str = "kube-system";
 
 /// Builds a warning event about the given object. The event's name is derived from the object,
 /// `reason` and `note`, so repeating the same warning gives the same name.
