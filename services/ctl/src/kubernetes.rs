@@ -7,6 +7,14 @@
 pub mod drift_warning;
 pub mod node;
 pub mod plugin;
+pub mod pod;
 pub mod port_forward;
 pub mod server_pod;
+pub mod stateful_set;
 pub mod stranded;
+
+/// The output of `kubectl get` without an object's name.
+#[derive(serde::Deserialize)]
+pub struct List<T> {
+    pub items: Vec<T>,
+}

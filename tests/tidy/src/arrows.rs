@@ -100,7 +100,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("berth-operator-planner", &["berth-disks"]),
     (
         "berth-servers-sim",
-        &["berth-disks", "berth-operator-planner"],
+        &["berth-disks", "berth-operator-planner", "berthctl"],
     ),
     (
         "berthd",

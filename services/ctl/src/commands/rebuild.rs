@@ -1,46 +1,39 @@
 //! Implements `kubectl berth restore` and `kubectl berth recover`. They rebuild Berth's servers on
 //! Kubernetes, from a backup or from the data of the last surviving server.
 //!
-//! Both commands stop the servers and set their volumes aside. They then run `berthd` to write a
-//! new cluster into a new volume for the first server. The other servers start empty. No data is
-//! deleted or overwritten.
-//!
-//! If a command is interrupted, the user runs it again. Until the first server starts, every step
-//! can safely be repeated. An annotation on the StatefulSet tells a later run whether that point
-//! has been passed.
+//! The crate `berthctl-planner` decides every step. This module reads Kubernetes for it, and
+//! carries its steps out with kubectl.
 
-mod backups;
-mod copy;
-mod lock;
-pub mod recover;
+mod changes;
+mod describe;
+mod helper_pod;
 mod reports;
 pub mod restore;
 mod servers;
-mod survivors;
-mod task;
-mod volumes;
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, stdin};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use berth_conventions::output::note;
+use berthctl_planner::{
+    AGAIN, Answer, Command, Ending, Facts, Journal, Refusal, Request, Step, next_step,
+};
 use clap::Args;
 
 use berthctl_common::connection::Connection;
 use berthctl_common::error::Error;
 use berthctl_common::output::Document;
-use berthctl_common::output::view::rebuild::Plan;
+use berthctl_common::output::view::rebuild::Dismissed;
 use berthctl_common::time;
-use servers::{Progress, Servers};
-use task::Task;
+use servers::Servers;
 
 /// The interval between checks while waiting for Kubernetes or for the nodes' reports.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// The default for `--step-timeout`, the longest time to wait for each step of a restore or
 /// recovery.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
-const AGAIN: &str = "then run this command again; it continues where it stopped";
 
 /// The options that `restore` and `recover` share.
 #[derive(Debug, Default, PartialEq, Args)]
@@ -66,28 +59,84 @@ pub struct Options {
     pub step_timeout: Option<Duration>,
 }
 
-/// Describes the data from which the new cluster is created.
-struct Source {
-    /// The arguments of the `berthd` command that writes the new cluster, except for `--into`.
-    arguments: Vec<String>,
-    /// The node on which that command must run, if the backup is stored on only one node.
-    node: Option<String>,
-    /// The volume or directory that holds the surviving server's data, or the volume with the
-    /// backup.
-    survivor: Option<String>,
-    /// True if the new cluster should use the claims and settings from this source. Otherwise, the
-    /// operator's copy of them in Kubernetes is applied on top if it is newer.
-    ignores_copy: bool,
-}
-
 impl Options {
-    fn servers(&self, connection: &Connection) -> Result<Servers, Error> {
+    /// Runs the whole restore or recovery. It uses only Kubernetes until the servers run again.
+    pub async fn run(
+        &self,
+        command: Command,
+        connection: &Connection,
+    ) -> Result<Box<dyn Document>, Error> {
         let timeout = self.step_timeout.unwrap_or(STEP_TIMEOUT);
-        Servers::find(
-            connection.context.clone(),
-            self.namespace.as_deref(),
-            timeout,
-        )
+        let context = connection.context.clone();
+        let mut servers = Servers::find(context, self.namespace.as_deref(), timeout)?;
+        match self.take_steps(command, &mut servers)? {
+            Ending::Planned(plan) => Ok(plan),
+            Ending::Dismissed(dismissed) => Ok(Box::new(Dismissed { dismissed })),
+            Ending::Refused(Refusal { cause, remedy }) => Err(Error::with_remedy(cause, remedy)),
+            Ending::Rebuilt => match reports::wait(&servers, self, connection).await {
+                Ok(report) => Ok(Box::new(report)),
+                Err(error) => Err(Error::with_remedy(
+                    format!(
+                        "the servers are running again, but berthctl cannot query them: {}",
+                        error.to_full_message()
+                    ),
+                    "continue with `kubectl berth login` and `kubectl berth recover status`",
+                )),
+            },
+        }
+    }
+
+    /// Carries out the planner's steps until it ends the command.
+    fn take_steps(&self, command: Command, servers: &mut Servers) -> Result<Ending, Error> {
+        let mut facts = Facts {
+            request: Request {
+                command,
+                is_plan_only: self.plan,
+                is_unattended: self.yes,
+            },
+            cluster: servers.read()?,
+            journal: Journal::default(),
+        };
+        let mut printed = BTreeSet::new();
+        let mut progressed_at = Instant::now();
+        loop {
+            let decision = next_step(&facts);
+            for text in decision.notes {
+                if printed.insert(text.clone()) {
+                    note(&text);
+                }
+            }
+            let result = match &decision.step {
+                Step::Change(change) => changes::make(servers, change).map(|()| Answer::Done),
+                Step::Run {
+                    task,
+                    claim,
+                    is_unrestricted,
+                } => helper_pod::run(servers, self, task, claim.as_deref(), *is_unrestricted),
+                Step::Ask(question) => self.confirm(question.text()),
+                Step::Confirm(plan, _) => {
+                    note(&format!("{}\n", plan.text()));
+                    self.confirm("Run this plan?")
+                }
+                Step::Wait(awaited) => {
+                    pause(progressed_at, servers.timeout, awaited).map(|()| Answer::Done)
+                }
+                Step::Conclude(_) => Ok(Answer::Done),
+                Step::Exit(ending) => return Ok(ending.clone()),
+            };
+            if !matches!(decision.step, Step::Wait(_)) {
+                progressed_at = Instant::now();
+            }
+            let may_be_outdated = !matches!(decision.step, Step::Conclude(_));
+            let result = result.map_err(to_refusal);
+            facts.journal.record(decision.step, result);
+            if may_be_outdated {
+                match servers.read() {
+                    Ok(cluster) => facts.cluster = cluster,
+                    Err(error) => facts.journal.record_failure(to_refusal(error)),
+                }
+            }
+        }
     }
 
     fn reason(&self) -> String {
@@ -98,118 +147,20 @@ impl Options {
         change.reason_or_default()
     }
 
-    /// Asks the user to confirm `question`, unless `--yes` was given. Returns an error if the user
-    /// declines.
-    fn confirm(&self, question: &str) -> Result<(), Error> {
-        if self.yes || ask(question)? {
-            Ok(())
+    /// Asks the user to confirm `question`, unless `--yes` was given.
+    fn confirm(&self, question: &str) -> Result<Answer, Error> {
+        Ok(if self.yes || ask(question)? {
+            Answer::Done
         } else {
-            Err(Error::with_remedy(
-                "the plan was not confirmed, so no data was replaced",
-                "to run it, answer yes or add --yes",
-            ))
-        }
+            Answer::Declined
+        })
     }
+}
 
-    /// Asks the user for permission to stop servers that are still working. Returns an error unless
-    /// the user agrees or passed `--yes`.
-    ///
-    /// The servers' data can only be read while they are stopped, which causes an outage. So we
-    /// must ask even for `--plan`.
-    fn confirm_stopping_servers(&self) -> Result<(), Error> {
-        let question = "The servers are working. Stop them, so that their data can be read and a \
-                        recovery planned? Pods with static addresses cannot start meanwhile.";
-        if self.yes || ask(question)? {
-            return Ok(());
-        }
-        Err(Error::with_remedy(
-            "the servers are working, and even a plan must stop them to read their data; nothing was changed",
-            "to allow that outage, answer yes or add --yes",
-        ))
-    }
-
-    /// Prints `plan`, and asks the user to confirm it.
-    fn confirm_plan(&self, plan: &Plan) -> Result<(), Error> {
-        note(&format!("{}\n", plan.text()));
-        self.confirm("Run this plan?")
-    }
-
-    /// Runs the first half of a rebuild. Stops the servers, sets their volumes aside, and writes
-    /// the new cluster's data to a new volume.
-    fn replace_data(&self, servers: &Servers, source: Source) -> Result<(), Error> {
-        let user = servers.kubectl.username()?;
-        servers.forbid_bootstrap()?;
-        servers.stop(source.survivor.clone())?;
-        if source.ignores_copy {
-            copy::set_aside(servers)?;
-        }
-        volumes::set_aside(servers)?;
-        let survivor = source
-            .survivor
-            .map(|place| survivors::task_on(servers, &place))
-            .transpose()?
-            .unwrap_or_default();
-        let first = volumes::create_first(servers)?;
-        note("writing the new cluster's data to the first server's volume");
-        let mut arguments = source.arguments;
-        arguments.extend([
-            format!("--into={}", task::NEW_DATA),
-            format!("--by={user}"),
-            format!("--reason={}", self.reason()),
-        ]);
-        let task = Task {
-            arguments,
-            node: source.node.or(survivor.node),
-            old_volume: survivor.old_volume,
-            new_claim: Some(first),
-        };
-        task.run(servers)?.map_err(|reason| {
-            Error::with_remedy(
-                format!("berthd failed to write the new cluster's data: {reason}"),
-                format!("fix the cause, {AGAIN}"),
-            )
-        })?;
-        servers.scale(0, Some(Progress::Starting))
-    }
-
-    /// Runs the second half of a rebuild, after the new cluster's data has been written. Starts the
-    /// servers, and waits for the nodes to report their pods.
-    async fn start(
-        &self,
-        servers: &Servers,
-        connection: &Connection,
-    ) -> Result<Box<dyn Document>, Error> {
-        volumes::release_survivor(servers)?;
-        servers.start()?;
-        let report = reports::wait(servers, self, connection).await;
-        Ok(Box::new(report.map_err(|error| {
-            Error::with_remedy(
-                format!(
-                    "the servers are running again, but berthctl cannot query them: {}",
-                    error.to_full_message()
-                ),
-                "continue with `kubectl berth login` and `kubectl berth recover status`",
-            )
-        })?))
-    }
-
-    /// Continues an interrupted run that has already written the new cluster's data, by just
-    /// starting the servers.
-    async fn resume(
-        &self,
-        servers: &Servers,
-        connection: &Connection,
-    ) -> Result<Box<dyn Document>, Error> {
-        if self.plan {
-            return Err(Error::with_remedy(
-                "an earlier, interrupted run has already written the new cluster's data, so there is nothing to plan",
-                "run this command without --plan to start the servers",
-            ));
-        }
-        note(
-            "an earlier, interrupted run has already written the new cluster's data; this run only starts the servers",
-        );
-        self.start(servers, connection).await
+fn to_refusal(error: Error) -> Refusal {
+    match error {
+        Error::NothingFound { what, next } => Refusal::new(what, next),
+        error => Refusal::new(error.to_full_message(), format!("fix the cause, {AGAIN}")),
     }
 }
 
@@ -225,31 +176,13 @@ pub(super) fn ask(question: &str) -> Result<bool, Error> {
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
-/// The result of checking once whether a step that takes time has finished.
-enum StepStatus<T> {
-    Done(T),
-    /// The step has not finished. Contains a description of what it is waiting for.
-    Waiting(String),
-}
-
-fn wait<T>(
-    timeout: Duration,
-    mut check: impl FnMut() -> Result<StepStatus<T>, Error>,
-) -> Result<T, Error> {
-    let began = Instant::now();
-    loop {
-        match check()? {
-            StepStatus::Done(value) => return Ok(value),
-            StepStatus::Waiting(what) if began.elapsed() > timeout => {
-                return Err(Error::with_remedy(
-                    format!(
-                        "timed out after {}: {what}",
-                        humantime::format_duration(timeout)
-                    ),
-                    format!("fix the cause or raise --step-timeout, {AGAIN}"),
-                ));
-            }
-            StepStatus::Waiting(_) => thread::sleep(POLL_EVERY),
-        }
+/// Sleeps until the next check is due. Fails if the wait for `awaited`, which started at `began`,
+/// has lasted longer than `timeout`.
+fn pause(began: Instant, timeout: Duration, awaited: &str) -> Result<(), Error> {
+    if began.elapsed() > timeout {
+        let refusal = Refusal::timed_out(humantime::format_duration(timeout), awaited);
+        return Err(Error::with_remedy(refusal.cause, refusal.remedy));
     }
+    thread::sleep(POLL_EVERY);
+    Ok(())
 }

@@ -9,6 +9,7 @@ mod reinstate;
 mod status;
 mod take_over;
 
+use berthctl_planner::OtherLedger;
 use clap::{Args, Subcommand};
 
 use crate::commands::rebuild;
@@ -40,7 +41,7 @@ pub struct Recover {
     /// What to do with a second ledger that `check` has reported, such as one from an earlier
     /// installation
     #[arg(long, value_enum, ignore_case = true, value_name = "DECISION")]
-    pub other_ledger: Option<rebuild::recover::OtherLedger>,
+    pub other_ledger: Option<OtherLedger>,
     #[command(flatten)]
     pub options: rebuild::Options,
 }
@@ -77,7 +78,8 @@ impl Recover {
 
     /// Runs a full recovery on Kubernetes. This needs no connection to the servers at the start.
     pub async fn on_kubernetes(self, connection: &Connection) -> Result<Box<dyn Document>, Error> {
-        rebuild::recover::run(self.options, self.other_ledger, connection).await
+        let command = berthctl_planner::Command::Recover(self.other_ledger);
+        self.options.run(command, connection).await
     }
 }
 

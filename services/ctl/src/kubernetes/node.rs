@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use serde_json::Value;
+use k8s_openapi::api::core::v1;
 
+use super::List;
 use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::{address, condition, items, name, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
 
 pub const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
@@ -35,27 +35,31 @@ impl Node {
             "--selector={}",
             berth_conventions::nodes::supported_selector()
         );
-        let found = kubectl.json(&["get", "nodes", &selector])?;
-        Ok(items(&found["items"]).map(Self::from_json).collect())
+        let found: List<v1::Node> = kubectl.read(&["get", "nodes", &selector])?;
+        Ok(found.items.into_iter().map(Self::from).collect())
     }
+}
 
-    fn from_json(node: &Value) -> Self {
-        let labels = &node["metadata"]["labels"];
-        let status = &node["status"];
-        let internal = items(&status["addresses"])
-            .filter(|address_entry| address_entry["type"] == "InternalIP");
+impl From<v1::Node> for Node {
+    fn from(node: v1::Node) -> Self {
+        let labels = node.metadata.labels.unwrap_or_default();
+        let spec = node.spec.unwrap_or_default();
+        let status = node.status.unwrap_or_default();
+        let addresses = status.addresses.iter().flatten();
+        let internal = addresses.filter(|entry| entry.type_ == "InternalIP");
+        let mut conditions = status.conditions.iter().flatten();
+        let ready = conditions.find(|condition| condition.type_ == "Ready");
+        let ready = ready.map(|condition| condition.status.as_str());
         Self {
-            name: name(node).to_owned(),
-            addresses: internal
-                .filter_map(|address_entry| address(&address_entry["address"]))
-                .collect(),
-            zone: text(&labels[ZONE_LABEL]).to_owned(),
-            hostname: text(&labels[HOSTNAME_LABEL]).to_owned(),
-            is_ready: condition(node, "Ready") == "True",
-            is_reachable: matches!(condition(node, "Ready"), "True" | "False"),
-            is_cordoned: node["spec"]["unschedulable"] == true,
-            is_control_plane: !labels[CONTROL_PLANE_LABEL].is_null(),
-            is_tainted: items(&node["spec"]["taints"]).next().is_some(),
+            name: node.metadata.name.unwrap_or_default(),
+            addresses: Vec::from_iter(internal.filter_map(|entry| entry.address.parse().ok())),
+            zone: labels.get(ZONE_LABEL).cloned().unwrap_or_default(),
+            hostname: labels.get(HOSTNAME_LABEL).cloned().unwrap_or_default(),
+            is_ready: ready == Some("True"),
+            is_reachable: matches!(ready, Some("True" | "False")),
+            is_cordoned: spec.unschedulable == Some(true),
+            is_control_plane: labels.contains_key(CONTROL_PLANE_LABEL),
+            is_tainted: spec.taints.is_some_and(|taints| !taints.is_empty()),
         }
     }
 }

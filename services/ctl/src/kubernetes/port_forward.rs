@@ -8,8 +8,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use k8s_openapi::api::core::v1::Service;
+
 use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::items;
 use berthctl_common::kubernetes::kubectl::Kubectl;
 
 /// The port on which the servers accept clients.
@@ -114,14 +115,13 @@ fn port(line: &str) -> Option<&str> {
 /// Returns the name of each server's Service (`berth-0` and so on), with its endpoint inside the
 /// cluster.
 pub fn servers(kubectl: &Kubectl, namespace: &str) -> Result<Vec<(String, String)>, Error> {
-    let found = kubectl.json(&["get", "services", "--namespace", namespace])?;
-    let services = items(&found["items"]);
-    let own = services.filter_map(|service| {
-        let name = service["metadata"]["name"].as_str()?;
+    let services: Vec<Service> = kubectl.list(namespace, "services", &[])?;
+    let endpoints = services.into_iter().filter_map(|service| {
+        let name = service.metadata.name?;
         name.strip_prefix("berth-")?.parse::<u32>().ok()?;
-        let address = service["spec"]["clusterIP"].as_str()?;
+        let address = service.spec?.cluster_ip?;
         let endpoint = berth_conventions::input::endpoint(&format!("https://{address}{PORT}"));
-        Some((name.to_owned(), endpoint))
+        Some((name, endpoint))
     });
-    Ok(own.collect())
+    Ok(endpoints.collect())
 }

@@ -11,14 +11,13 @@ use berth_context::Files;
 use berth_conventions::output::{note, print};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Pod;
 
-use super::plugin;
+use super::pod::{SERVERS, is_ready, name, namespace};
+use super::{List, plugin};
 use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::{condition, items, name, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
 
-const SERVERS: &str = "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
 /// The message that `kubectl exec` prints to stderr if the remote command ran but failed.
 const EXITED: &str = "command terminated with exit code";
 
@@ -60,7 +59,7 @@ pub fn check(cause: &Error) -> Result<bool, Error> {
     ));
     let kubectl = Kubectl::new(None);
     let mut servers = servers(&kubectl)?;
-    servers.sort_by_key(|pod| condition(pod, "Ready") != "True");
+    servers.sort_by_key(|pod| !is_ready(pod));
     for pod in &servers {
         let arguments = exec_arguments(pod);
         let output = kubectl.output(&Vec::from_iter(arguments.iter().map(String::as_str)), b"")?;
@@ -81,7 +80,7 @@ pub fn check(cause: &Error) -> Result<bool, Error> {
     ))
 }
 
-fn exec_arguments(pod: &Value) -> Vec<String> {
+fn exec_arguments(pod: &Pod) -> Vec<String> {
     let server = name(pod);
     let mut arguments = vec![
         "exec".to_owned(),
@@ -102,7 +101,7 @@ fn exec_arguments(pod: &Value) -> Vec<String> {
 
 /// Finds the servers' pods. Searches the namespace of the last login first, then all namespaces,
 /// and then kubectl's current namespace.
-pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
+pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Pod>, Error> {
     let saved = Files::of_user()
         .and_then(|files| files.namespace())
         .ok()
@@ -113,8 +112,8 @@ pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
         .into_iter()
         .chain(["--all-namespaces", "--all-namespaces=false"])
     {
-        let pods: Vec<Value> = match kubectl.json(&["get", "pods", scope, SERVERS]) {
-            Ok(found) => items(&found["items"]).cloned().collect(),
+        let pods = match kubectl.read::<List<Pod>>(&["get", "pods", scope, SERVERS]) {
+            Ok(found) => found.items,
             Err(error) => {
                 reason = error.to_full_message();
                 continue;
@@ -132,8 +131,4 @@ pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
         format!("cannot find the pods of Berth's servers: {reason}"),
         "check kubectl's context, and choose Berth's namespace with `kubectl config set-context --current --namespace NAME`",
     ))
-}
-
-pub(super) fn namespace(pod: &Value) -> &str {
-    text(&pod["metadata"]["namespace"])
 }

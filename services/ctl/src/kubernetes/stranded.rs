@@ -5,13 +5,14 @@ use berth_conventions::output::note;
 use berth_disks::published::{CONFIG_MAP, WAITING};
 use clap::ArgMatches;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 
 use super::node::Node;
-use super::plugin;
-use super::server_pod::{namespace, servers};
+use super::pod::{is_ready, name, namespace};
+use super::server_pod::servers;
+use super::{plugin, stateful_set};
 use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::{condition, items, name, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
 
 const OPERATORS: &str =
@@ -35,17 +36,20 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
         return None;
     }
     let kubectl = Kubectl::new(None);
-    let is_ready = |pod: &Value| condition(pod, "Ready") == "True";
     // Find Berth's namespace from the server pods. If there are none, for example because their
     // StatefulSet is scaled to zero, use the StatefulSet instead.
-    let objects = servers(&kubectl)
-        .or_else(|_| kubectl.find("statefulsets", "berth", None))
-        .ok()?;
-    let namespace = namespace(objects.first()?);
-    let operators = kubectl
-        .json(&["get", "pods", "--namespace", namespace, OPERATORS])
-        .ok()?;
-    let has_operator = items(&operators["items"]).any(is_ready);
+    let pods = servers(&kubectl).unwrap_or_default();
+    let namespace = &match pods.first() {
+        Some(pod) => namespace(pod).to_owned(),
+        None => {
+            stateful_set::find(&kubectl, None)
+                .ok()?
+                .metadata
+                .namespace?
+        }
+    };
+    let operators: Vec<Pod> = kubectl.list(namespace, "pods", &[OPERATORS]).ok()?;
+    let has_operator = operators.iter().any(is_ready);
     if has_operator && is_lease_abandoned(&kubectl, namespace) {
         note(&format!(
             "the operator runs, but does not renew its Lease in Kubernetes; see `kubectl --namespace {namespace} logs \
@@ -55,43 +59,38 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
     }
     // A server pod is Ready only while the servers have a leader. So if any pod is Ready, there is
     // nothing to explain.
-    if objects.iter().any(is_ready) {
+    if pods.iter().any(is_ready) {
         return None;
     }
     if !has_operator {
-        return Some(without_operator(
-            &kubectl,
-            namespace,
-            items(&operators["items"]).next(),
-        ));
+        return Some(without_operator(&kubectl, namespace, operators.first()));
     }
-    let published = kubectl
-        .json(&["get", "configmap", CONFIG_MAP, "--namespace", namespace])
-        .ok()?;
-    let finding = text(&published["data"][WAITING]);
+    let published: ConfigMap = kubectl.get(namespace, "configmap", CONFIG_MAP).ok()??;
+    let finding = published.data?.remove(WAITING)?;
     (!finding.is_empty()).then(|| Error::with_remedy("there is no leader", finding))
 }
 
 /// Returns true if the operators' Lease is missing, or was not renewed for a long time. Returns
 /// false if the Lease cannot be read.
 fn is_lease_abandoned(kubectl: &Kubectl, namespace: &str) -> bool {
-    let Ok(leases) = kubectl.find("leases", "berth-operator", Some(namespace)) else {
+    let by_name = "--field-selector=metadata.name=berth-operator";
+    let Ok(mut leases) = kubectl.list::<Lease>(namespace, "leases", &[by_name]) else {
         return false;
     };
     let renewed = leases
-        .first()
-        .and_then(|lease| text(&lease["spec"]["renewTime"]).parse().ok());
+        .pop()
+        .and_then(|lease| Some(lease.spec?.renew_time?.0));
     renewed.is_none_or(|renewed| Timestamp::now().duration_since(renewed) > ABANDONED_AFTER)
 }
 
 /// Explains why no operator pod is running. The operator's last diagnosis of the servers is not
 /// shown, because it may be out of date.
-fn without_operator(kubectl: &Kubectl, namespace: &str, pod: Option<&Value>) -> Error {
+fn without_operator(kubectl: &Kubectl, namespace: &str, pod: Option<&Pod>) -> Error {
     let nodes = Node::list(kubectl).unwrap_or_default();
     let reachable = Vec::from_iter(nodes.iter().filter(|node| node.is_reachable));
     let remedy = match (pod, reachable.first()) {
         (_, None) => "no node answers; bring one back, or add one".to_owned(),
-        (_, Some(node)) if reachable.iter().all(|own| own.is_cordoned) => {
+        (_, Some(node)) if reachable.iter().all(|node| node.is_cordoned) => {
             format!(
                 "every node that answers is cordoned; run `kubectl uncordon {}`",
                 node.name

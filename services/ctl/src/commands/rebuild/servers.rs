@@ -1,71 +1,40 @@
-//! Reads the StatefulSet of Berth's servers, its pods and the nodes, and stops and starts the
-//! servers.
+//! Reads the servers' StatefulSet, and the other objects that a restore or recovery depends on.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use berth_conventions::output::note;
-use berth_conventions::rebuild::{PROGRESS, PROGRESS_MAX_AGE_S};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use berth_conventions::rebuild::{COPY, LOCK};
+use berth_disks::published::{CONFIG_MAP, MEMBERS};
+use berthctl_planner::Cluster;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume};
+use serde::Deserialize;
 
-use super::{AGAIN, StepStatus, lock, task, wait};
+use super::describe::{self, BEGUN, HELPERS, Objects};
 use crate::kubernetes::node::Node;
+use crate::kubernetes::pod::SERVERS;
+use crate::kubernetes::stateful_set;
 use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::{condition, items, name, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
 
-const SELECTOR: &str = "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
-const MANAGER: &str = "berth-rebuild";
-
-/// How far a restore or recovery has progressed. It is stored on the StatefulSet, so that an
-/// interrupted run can be resumed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Progress {
-    /// The servers are stopped, and their PersistentVolumeClaims may already have been deleted.
-    Stopped {
-        /// The volume or directory that `recover` has chosen as the source of the data.
-        survivor: Option<String>,
-    },
-    /// The new cluster's data has been written for the first server, which may already have served
-    /// requests.
-    Starting,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Record {
-    replicas: u64,
-    progress: Progress,
-    /// The time at which this record was written, in seconds since 1970.
-    written_s: u64,
-}
-
-impl Record {
-    /// Returns true if this progress record still applies. The record stops applying when it is
-    /// older than `PROGRESS_MAX_AGE_S` and the StatefulSet is back at its full size. A user has
-    /// then probably finished that run by hand, and the record would mislead a later run.
-    fn is_current(&self, scaled_to: u64) -> bool {
-        scaled_to < self.replicas || now_s() < self.written_s + PROGRESS_MAX_AGE_S
-    }
-}
-
-fn now_s() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
-}
-
-/// The state of Berth's servers in Kubernetes, as it was when the command started.
+/// The access to Berth's servers in Kubernetes, and their objects as they were last read.
 pub struct Servers {
     pub kubectl: Kubectl,
     pub context: Option<String>,
     pub namespace: String,
-    pub stateful_set: Value,
-    /// The number of servers that should be running when the command finishes.
-    pub replicas: u64,
-    /// The progress of an earlier run that was interrupted, if any.
-    pub progress: Option<Progress>,
-    pub pods: Vec<Value>,
-    pub nodes: Vec<Node>,
     pub timeout: Duration,
+    /// The Nodes. They are read only once, because a cluster may have thousands.
+    pub nodes: Vec<Node>,
+    pub objects: Objects,
+}
+
+/// One of the objects that are fetched by name, in a single call of kubectl.
+#[derive(Deserialize)]
+#[serde(tag = "kind")]
+enum Named {
+    StatefulSet(Box<StatefulSet>),
+    ConfigMap(Box<ConfigMap>),
+    PersistentVolume(Box<PersistentVolume>),
 }
 
 impl Servers {
@@ -75,36 +44,66 @@ impl Servers {
         timeout: Duration,
     ) -> Result<Self, Error> {
         let kubectl = Kubectl::new(context.clone());
-        let stateful_set = stateful_set(&kubectl, namespace)?;
-        let record = text(&stateful_set["metadata"]["annotations"][PROGRESS]);
-        let record: Option<Record> = serde_json::from_str(record).ok();
-        let scaled_to = stateful_set["spec"]["replicas"]
-            .as_u64()
-            .unwrap_or_default();
-        let record = record.filter(|record| record.is_current(scaled_to));
-        let replicas = record
-            .as_ref()
-            .map_or(0, |record| record.replicas)
-            .max(scaled_to);
-        if replicas == 0 {
-            return Err(Error::with_remedy(
-                "the StatefulSet berth is scaled to zero, so the number of servers is unknown",
-                "scale it to the Helm value `replicas` with `kubectl scale`, and run this command again",
-            ));
-        }
-        let mut servers = Self {
-            namespace: text(&stateful_set["metadata"]["namespace"]).into(),
-            progress: record.map(|record| record.progress),
+        let stateful_set = stateful_set::find(&kubectl, namespace)?;
+        let namespace = stateful_set.metadata.namespace.clone().unwrap_or_default();
+        // A cluster may have thousands of volumes, so later reads fetch only the servers' ones.
+        let mut volumes: Vec<PersistentVolume> =
+            kubectl.list(&namespace, "persistentvolumes", &[])?;
+        let record = describe::record(&stateful_set)?;
+        volumes.retain(|volume| describe::is_needed(volume, record.as_ref()));
+        Ok(Self {
             nodes: Node::list(&kubectl)?,
-            pods: Vec::new(),
+            objects: Objects {
+                stateful_set,
+                volumes,
+                ..Objects::default()
+            },
             kubectl,
             context,
-            stateful_set,
-            replicas,
+            namespace,
             timeout,
+        })
+    }
+
+    /// Reads the objects again, and describes them for the planner.
+    pub fn read(&mut self) -> Result<Cluster, Error> {
+        let Self {
+            kubectl, namespace, ..
+        } = &self;
+        let mut objects = Objects {
+            pods: kubectl.list(namespace, "pods", &[SERVERS])?,
+            helpers: kubectl.list(namespace, "pods", &[HELPERS])?,
+            claims: kubectl.list(namespace, "persistentvolumeclaims", &[])?,
+            ..Objects::default()
         };
-        servers.pods = servers.list(&["pods", SELECTOR])?;
-        Ok(servers)
+        let known = self.objects.volumes.iter();
+        let known = known.filter_map(|volume| volume.metadata.name.as_ref());
+        let claims = objects.claims.iter();
+        let claimed = claims.filter_map(|claim| claim.spec.as_ref()?.volume_name.as_ref());
+        let volumes = known.chain(claimed);
+        let mut names =
+            BTreeSet::from_iter(volumes.map(|name| format!("persistentvolumes/{name}")));
+        let maps = [BEGUN, CONFIG_MAP, COPY, LOCK, MEMBERS];
+        names.extend(maps.map(|name| format!("configmaps/{name}")));
+        let mut options = Vec::from_iter(names.iter().map(String::as_str));
+        options.push("--ignore-not-found");
+        let mut stateful_set = None;
+        for object in kubectl.list(namespace, "statefulsets/berth", &options)? {
+            match object {
+                Named::StatefulSet(found) => stateful_set = Some(*found),
+                Named::ConfigMap(map) => objects.maps.push(*map),
+                Named::PersistentVolume(volume) => objects.volumes.push(*volume),
+            }
+        }
+        objects.stateful_set = stateful_set.ok_or_else(|| {
+            Error::with_remedy(
+                "the StatefulSet berth was deleted",
+                "install Berth's Helm chart, and run this command again",
+            )
+        })?;
+        self.objects = objects;
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        describe::cluster(&self.objects, &self.nodes, now_s)
     }
 
     /// Runs kubectl in the servers' namespace, and returns its output.
@@ -112,252 +111,4 @@ impl Servers {
         self.kubectl
             .run(&[arguments, &["--namespace", &self.namespace]].concat())
     }
-
-    /// Runs `kubectl get` in the servers' namespace, and returns the listed objects.
-    pub fn list(&self, arguments: &[&str]) -> Result<Vec<Value>, Error> {
-        let arguments = [&["get"], arguments, &["--namespace", &self.namespace]].concat();
-        Ok(items(&self.kubectl.json(&arguments)?["items"])
-            .cloned()
-            .collect())
-    }
-
-    /// Returns the object with this kind and name, or `None` if it does not exist.
-    pub fn get(&self, kind: &str, name: &str) -> Result<Option<Value>, Error> {
-        let selector = format!("--field-selector=metadata.name={name}");
-        Ok(self.list(&[kind, &selector])?.pop())
-    }
-
-    pub fn patch(&self, kind: &str, name: &str, patch: &Value) -> Result<(), Error> {
-        self.run(&[
-            "patch",
-            kind,
-            name,
-            "--type=merge",
-            "--field-manager",
-            MANAGER,
-            "--patch",
-            &patch.to_string(),
-        ])?;
-        Ok(())
-    }
-
-    /// Returns the value of an environment variable in the servers' pod template.
-    pub fn variable(&self, name: &str) -> Option<&str> {
-        let server = &self.stateful_set["spec"]["template"]["spec"]["containers"][0];
-        let variable = items(&server["env"]).find(|variable| variable["name"] == name)?;
-        Some(text(&variable["value"]))
-    }
-
-    /// Returns true if the servers have a leader. A server's pod is only Ready while it can reach
-    /// one.
-    pub fn have_leader(&self) -> bool {
-        self.pods.iter().any(is_ready)
-    }
-
-    /// Fails if any server is on an unreachable or cordoned node. A server on an unreachable node
-    /// cannot be stopped, and may still assign addresses. A server on a cordoned node could not be
-    /// started again.
-    pub fn check_stoppable(&self) -> Result<(), Error> {
-        for pod in &self.pods {
-            let hosts_pod = |node: &&Node| node.name == pod["spec"]["nodeName"];
-            let node = self.nodes.iter().find(hosts_pod);
-            if let Some(node) = node.filter(|node| node.is_reachable && node.is_cordoned) {
-                return Err(Error::with_remedy(
-                    format!(
-                        "cannot read the data of server {}, because its node {} is cordoned",
-                        name(pod),
-                        node.name
-                    ),
-                    format!("run `kubectl uncordon {}`; {AGAIN}", node.name),
-                ));
-            }
-            if let Some(node) = node.filter(|node| !node.is_reachable) {
-                return Err(Error::with_remedy(
-                    format!(
-                        "cannot stop the server {}: its node {} is unreachable, so it may still be running",
-                        name(pod),
-                        node.name
-                    ),
-                    format!(
-                        "bring the node back, or shut it down permanently and run `kubectl delete node {}`; {AGAIN}",
-                        node.name
-                    ),
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Creates a ConfigMap that stops servers with empty volumes from forming a new cluster. They
-    /// wait to join the first server instead. The operator creates the same ConfigMap, but only
-    /// after it has seen a leader, so it may not exist yet.
-    pub fn forbid_bootstrap(&self) -> Result<(), Error> {
-        if self.get("configmaps", "berth-cluster")?.is_some() {
-            return Ok(());
-        }
-        self.kubectl.create(&json!({
-            "apiVersion": "v1",
-            "kind": "ConfigMap",
-            "metadata": {"name": "berth-cluster", "namespace": self.namespace},
-            "data": {"BERTH_INITIAL_CLUSTER_STATE": "existing"},
-        }))
-    }
-
-    /// Scales the StatefulSet to `to` replicas, and records `progress` in the same patch. If
-    /// `progress` is `None`, the run is finished and its lock is released.
-    pub fn scale(&self, to: u64, progress: Option<Progress>) -> Result<(), Error> {
-        let replicas = self.replicas;
-        let is_end = progress.is_none();
-        let record = progress.map(|progress| {
-            json!(Record {
-                replicas,
-                progress,
-                written_s: now_s()
-            })
-            .to_string()
-        });
-        let patch =
-            json!({"metadata": {"annotations": {PROGRESS: record}}, "spec": {"replicas": to}});
-        self.patch("statefulset", "berth", &patch)?;
-        if is_end {
-            lock::release(self)?;
-        }
-        if is_end
-            && self
-                .remove_field_manager()
-                .or_else(|_| self.remove_field_manager())
-                .is_err()
-        {
-            note(
-                "cannot remove berthctl's field manager from the StatefulSet berth; a later `helm upgrade` that changes `replicas` will \
-                 need --force-conflicts",
-            );
-        }
-        Ok(())
-    }
-
-    /// Removes berthctl's field manager from the StatefulSet. Otherwise Helm's server-side apply
-    /// would later refuse to change the replica count.
-    ///
-    /// The patch identifies the manager by its position in the list. It fails if a concurrent
-    /// status update reorders that list.
-    fn remove_field_manager(&self) -> Result<(), Error> {
-        let get = [
-            "statefulsets",
-            "--field-selector=metadata.name=berth",
-            "--show-managed-fields",
-        ];
-        let found = self.list(&get)?.pop().unwrap_or_default();
-        let mut managers = items(&found["metadata"]["managedFields"]);
-        let Some(at) = managers.position(|entry| entry["manager"] == MANAGER) else {
-            return Ok(());
-        };
-        let path = format!("/metadata/managedFields/{at}");
-        let patch = json!([
-            {"op": "test", "path": format!("{path}/manager"), "value": MANAGER},
-            {"op": "remove", "path": path},
-        ]);
-        self.run(&[
-            "patch",
-            "statefulset",
-            "berth",
-            "--type=json",
-            "--patch",
-            &patch.to_string(),
-        ])?;
-        Ok(())
-    }
-
-    /// Takes the rebuild lock and stops the servers. Returns once all server pods, and any helper
-    /// pods left by an interrupted run, have terminated.
-    pub fn stop(&self, survivor: Option<String>) -> Result<(), Error> {
-        lock::take(self)?;
-        note("stopping the servers");
-        self.scale(0, Some(Progress::Stopped { survivor }))?;
-        self.run(&["delete", "pods", task::SELECTOR, "--wait=false"])?;
-        for selector in [SELECTOR, task::SELECTOR] {
-            wait(self.timeout, || {
-                Ok(match self.list(&["pods", selector])?.first() {
-                    Some(pod) => {
-                        StepStatus::Waiting(format!("the pod {} has not terminated", name(pod)))
-                    }
-                    None => StepStatus::Done(()),
-                })
-            })?;
-        }
-        Ok(())
-    }
-
-    /// Starts the servers one at a time. The first server can only run on the node that holds its
-    /// volume, and another server must not take that node first.
-    pub fn start(&self) -> Result<(), Error> {
-        for number in 0..self.replicas {
-            let pod = format!("berth-{number}");
-            if self.get("pods", &pod)?.is_none() {
-                // Never reduce the replica count here, because stopping a server that is already
-                // running could cost the new cluster its majority.
-                let now = self.get("statefulsets", "berth")?.unwrap_or_default();
-                let now = now["spec"]["replicas"].as_u64().unwrap_or_default();
-                self.scale(now.max(number + 1), Some(Progress::Starting))?;
-            }
-            note(&format!("starting {pod}"));
-            wait(self.timeout, || {
-                Ok(match self.get("pods", &pod)? {
-                    Some(found) if is_ready(&found) => StepStatus::Done(()),
-                    // If a server other than the first cannot be scheduled, do not wait for it. The
-                    // first server is a working cluster by itself. The user's pods should not have
-                    // to wait until new machines are added.
-                    Some(found) if number > 0 && condition(&found, "PodScheduled") == "False" => {
-                        note(&format!(
-                            "{pod} cannot be scheduled yet, and will join the cluster once it has a node: {}",
-                            obstacle(&found)
-                        ));
-                        StepStatus::Done(())
-                    }
-                    Some(found) => {
-                        StepStatus::Waiting(format!("{pod} is not ready: {}", obstacle(&found)))
-                    }
-                    None => StepStatus::Waiting(format!(
-                        "the pod {pod} was not created; check the events in Berth's namespace"
-                    )),
-                })
-            })?;
-        }
-        self.scale(self.replicas, None)
-    }
-}
-
-fn stateful_set(kubectl: &Kubectl, namespace: Option<&str>) -> Result<Value, Error> {
-    match &kubectl.find("statefulsets", "berth", namespace)?[..] {
-        [only] => Ok(only.clone()),
-        [] => Err(Error::with_remedy(
-            "cannot find the StatefulSet berth",
-            "install Berth's Helm chart, or check --context and --namespace. Outside Kubernetes, use `berthctl snapshot restore` or \
-             `berthctl recover force`",
-        )),
-        _ => Err(Error::with_remedy(
-            "several namespaces have a StatefulSet named berth",
-            "choose one with --namespace",
-        )),
-    }
-}
-
-fn is_ready(pod: &Value) -> bool {
-    condition(pod, "Ready") == "True"
-}
-
-/// Returns Kubernetes' explanation of why a pod is not running, taken from its status.
-pub fn obstacle(pod: &Value) -> String {
-    let status = &pod["status"];
-    let waiting = &status["containerStatuses"][0]["state"]["waiting"];
-    let unscheduled =
-        items(&status["conditions"]).find(|condition| condition["type"] == "PodScheduled");
-    let messages = [
-        unscheduled.map_or("", |condition| text(&condition["message"])),
-        text(&status["message"]),
-        text(&waiting["message"]),
-        text(&waiting["reason"]),
-    ];
-    let said = messages.into_iter().find(|said| !said.is_empty());
-    said.unwrap_or("check the pod's log and events").into()
 }

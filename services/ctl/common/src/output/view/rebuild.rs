@@ -1,8 +1,8 @@
 //! Displays the plan and the result of `kubectl berth restore` and `kubectl berth recover`.
 
 use berth_proto::v1;
+use berthctl_planner::Plan;
 use serde::Serialize;
-use serde_json::Value;
 
 use super::moment;
 use crate::output::Document;
@@ -10,22 +10,6 @@ use crate::output::table;
 
 /// The maximum number of nodes that the plan lists by name, since a cluster may have thousands.
 const NODES_SHOWN_MAX: usize = 20;
-
-/// The plan of a restore or recovery, which is shown to the user for confirmation.
-#[derive(Debug, Default, Serialize)]
-pub struct Plan {
-    /// A description of the backup or volume from which the new cluster will be created.
-    pub source: String,
-    /// The other backups or volumes that were found.
-    pub alternatives: Vec<String>,
-    /// Descriptions of any data that is newer than `source`. Each entry says why the plan does not
-    /// use that data.
-    pub newer: Vec<String>,
-    /// The number of servers that the new cluster will have.
-    pub replicas: u64,
-    /// The detailed plan that `berthd` produced, as JSON.
-    pub recovery: Value,
-}
 
 /// The result of a restore or recovery, once the servers are running again.
 #[derive(Debug, Serialize)]
@@ -56,36 +40,29 @@ impl Document for Dismissed {
 impl Document for Plan {
     fn text(&self) -> String {
         let plan = &self.recovery;
-        let waiting = plan["waits_for"].as_array().into_iter().flatten();
-        let mut nodes: Vec<&str> = waiting.filter_map(|entry| entry["node"].as_str()).collect();
+        let mut nodes = Vec::from_iter(plan.waits_for.iter().map(|waiting| waiting.node.as_str()));
         if nodes.len() > NODES_SHOWN_MAX {
             nodes.truncate(NODES_SHOWN_MAX);
             nodes.push("and more");
         }
-        let known_until = moment(plan["known_until_wall_ms"].as_u64().unwrap_or_default());
-        let copied = plan["copy_wall_ms"]
-            .as_u64()
+        let known_until = moment(plan.known_until_wall_ms);
+        let copied = plan
+            .copy_wall_ms
             .map(moment)
             .map(|time| format!("; claims and settings are those of Kubernetes' copy from {time}"));
         let facts = table::fields(&[
             ("from", self.source.clone()),
-            (
-                "cluster",
-                plan["former_cluster_id"]
-                    .as_str()
-                    .unwrap_or_default()
-                    .into(),
-            ),
+            ("cluster", plan.former_cluster_id.clone()),
             (
                 "last change",
-                format!("{known_until}, revision {}", plan["follows_revision"]),
+                format!("{known_until}, revision {}", plan.follows_revision),
             ),
             (
                 "keeps",
                 format!(
                     "{} allocations, {} claims{}",
-                    plan["allocations_kept"],
-                    plan["claims_kept"],
+                    plan.allocations_kept,
+                    plan.claims_kept,
                     copied.unwrap_or_default()
                 ),
             ),
