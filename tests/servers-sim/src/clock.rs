@@ -1,12 +1,13 @@
 //! Advances all parts of the model second by second, and checks safety after each second.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use berth_testkit_core::random::Random;
 
-use crate::operator::{self, Operator, Planted};
+use crate::operator::{self, Operator};
+use crate::planted::Planted;
 use crate::safety::Safety;
-use crate::script::Script;
+use crate::script::{Interruption, Script};
 use crate::world::{Safeguards, World};
 use crate::{berthd, kubernetes};
 
@@ -14,7 +15,9 @@ pub struct Run {
     pub world: World,
     operator: Operator,
     safety: Safety,
-    planted: Option<Planted>,
+    pub planted: Option<Planted>,
+    /// The interruptions of berthctl that have not happened yet.
+    pub interruptions: VecDeque<Interruption>,
     pub may_crash: bool,
     /// The last time at which the operator took a step, or no cluster served.
     pub disturbed_s: u64,
@@ -30,6 +33,7 @@ impl Run {
             storage: script.storage,
             may_rebuild: script.may_rebuild,
             can_count_nodes: script.can_count_nodes,
+            has_backups: script.has_backups,
             safeguards: Safeguards {
                 checks_record: planted != Some(Planted::ServersIgnoreTheRecord),
                 waits_to_be_chosen: planted != Some(Planted::EmptyServersCreateClusters),
@@ -52,6 +56,7 @@ impl Run {
             operator: Operator::default(),
             safety: Safety::default(),
             planted,
+            interruptions: script.interruptions.iter().copied().collect(),
             may_crash: false,
             disturbed_s: 0,
             served_s: 0,

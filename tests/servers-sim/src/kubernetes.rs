@@ -1,8 +1,9 @@
 //! Models Kubernetes' controllers, its scheduler and the kubelets, as far as the servers see them.
 
 use berth_operator_planner::Eviction;
+use berthctl_planner::SURVIVOR_CLAIM;
 
-use crate::world::{Claim, Node, Pod, Process, Storage, Template, Volume, World};
+use crate::world::{CLAIMS, Claim, Node, Pod, Process, Storage, Template, Volume, World};
 
 /// How long Kubernetes takes to notice that a kubelet has stopped reporting.
 const SILENT_AFTER_S: u64 = 50;
@@ -138,10 +139,15 @@ fn place_operator(world: &mut World) {
 }
 
 fn update_volumes(world: &mut World) {
-    for at in 0..3 {
-        let is_used = world.etcd.berth.pods[at]
-            .as_ref()
-            .is_some_and(|pod| pod.node.is_some());
+    let berth = &mut world.etcd.berth;
+    if !berth.is_held_by_helper(SURVIVOR_CLAIM) {
+        berth.survivor_claim.take_if(|claim| claim.is_deleting);
+    }
+    for (at, claim_name) in CLAIMS.into_iter().enumerate() {
+        let is_used = world.etcd.berth.is_held_by_helper(claim_name)
+            || world.etcd.berth.pods[at]
+                .as_ref()
+                .is_some_and(|pod| pod.node.is_some());
         world.etcd.berth.claims[at].take_if(|claim| claim.is_deleting && !is_used);
         let Some(claim) = &world.etcd.berth.claims[at] else {
             continue;
@@ -156,15 +162,15 @@ fn update_volumes(world: &mut World) {
             let volume = Volume {
                 node: (world.storage == Storage::Local).then(|| node.clone()),
                 claim_uid: Some(uid.clone()),
-                is_released: false,
                 is_retained: world.storage == Storage::Network,
+                ..Volume::default()
             };
             world.etcd.volumes.insert(format!("pvc-{uid}"), volume);
         }
         let mut volumes = world.etcd.volumes.iter_mut();
         let found = volumes.find(|(name, volume)| match &claim.volume {
             None => volume.claim_uid.as_ref() == Some(uid) && !volume.is_released,
-            Some(wanted) => wanted == *name && volume.claim_uid.is_none(),
+            Some(wanted) => wanted == *name && volume.claim_uid.is_none() && !volume.is_reserved,
         });
         if let Some((name, volume)) = found {
             volume.claim_uid = Some(uid.clone());
@@ -174,9 +180,9 @@ fn update_volumes(world: &mut World) {
                 .for_each(|own| own.volume = Some(name.clone()));
         }
     }
-    let claims = &world.etcd.berth.claims;
+    let berth = &world.etcd.berth;
     world.etcd.volumes.retain(|name, volume| {
-        let mut claims = claims.iter().flatten();
+        let mut claims = berth.claims.iter().flatten().chain(&berth.survivor_claim);
         let is_in_use = claims.any(|claim| {
             volume.claim_uid.as_ref() == Some(&claim.uid)
                 && claim.volume.iter().all(|own| own == name)

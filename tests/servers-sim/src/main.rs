@@ -1,14 +1,14 @@
-//! Runs the simulation of the operator's planner for many seeds, or shows one seed's run.
+//! Runs the simulation of the servers' accidents for many seeds, or shows one seed's run.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use berth_servers_sim::operator::Planted;
+use berth_servers_sim::planted::Planted;
 use berth_servers_sim::run::{play, shrink};
 use berth_servers_sim::script::Script;
 use clap::Parser;
 
-/// Plays accidents against the operator's planner, and checks safety and progress
+/// Plays accidents against the planners of the operator and berthctl, and checks safety and progress
 #[derive(Parser)]
 struct Arguments {
     /// The first seed
@@ -20,6 +20,9 @@ struct Arguments {
     /// Print everything that happens. A failing run is first reduced to the accidents that matter
     #[arg(long)]
     log: bool,
+    /// Switch the automatic rebuild off, so that more runs need berthctl
+    #[arg(long)]
+    by_hand: bool,
     /// Plant a bug, which the checks should find
     #[arg(long, value_enum)]
     planted: Option<Planted>,
@@ -30,9 +33,12 @@ fn main() -> ExitCode {
     let mut failures = BTreeMap::<String, Vec<u64>>::new();
     let mut by_findings = BTreeMap::<usize, u64>::new();
     let mut longest_s = 0;
+    let mut interruptions = 0;
     for seed in (arguments.seed..).take(arguments.seeds as usize) {
         let mut script = Script::draw(seed);
+        script.may_rebuild &= !arguments.by_hand;
         let outcome = play(&script, arguments.planted, false);
+        interruptions += outcome.interruptions;
         if arguments.log {
             if outcome.failure.is_some() {
                 script = shrink(script, arguments.planted);
@@ -57,6 +63,7 @@ fn main() -> ExitCode {
     for (findings, runs) in by_findings {
         println!("{runs} runs recovered after the commands of {findings} findings");
     }
+    println!("berthctl was interrupted {interruptions} times");
     println!("the longest wait for a leader was {longest_s} s");
     for (kind, seeds) in &failures {
         println!(

@@ -1,16 +1,18 @@
 //! Stands in for the operator's shell. It describes the model to the shipped planner, and carries
 //! out the planner's steps.
 
+mod published;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_disks::{Disk, Folder, State};
 use berth_operator_planner as planner;
 use berth_operator_planner::{
-    Ages, Facts, Inventory, LedgerCopy, Lock, Obstacle, Record, Report, SERVERS, Step, ordinal,
+    Ages, Facts, LedgerCopy, Lock, Obstacle, Record, Report, SERVERS, Step, ordinal,
 };
-use clap::ValueEnum;
 
+use crate::planted::Planted;
 use crate::world::{RELEASE, Storage, Volume, World};
 use crate::{berthd, kubernetes, safety};
 
@@ -20,25 +22,6 @@ const ANSWERED_AFTER_S: u64 = 8;
 const ANSWER_KEPT_S: u64 = 80;
 /// How long the result of a probe stays in use.
 const PROBE_KEPT_S: u64 = 20;
-
-/// A bug that is planted between the model and the planner, to show that the checks can fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Planted {
-    /// Safety: servers start on data that the operator's record shows to be replaced.
-    ServersIgnoreTheRecord,
-    /// Safety: the operator takes a silent node for a deleted one.
-    SilentMeansDeleted,
-    /// Safety: the operator deletes a server's PVC whenever it restarts the pod.
-    RestartDeletesTheClaim,
-    /// Safety: every empty server creates a cluster of its own.
-    EmptyServersCreateClusters,
-    /// Progress: a PVC that names a volume counts as bound.
-    NamedMeansBound,
-    /// Progress: the operator does not notice that the node selector excludes a node.
-    SelectorIsIgnored,
-    /// Progress: the operator does not notice that data are damaged.
-    DamageIsIgnored,
-}
 
 /// The memory of one operator process.
 #[derive(Default)]
@@ -89,12 +72,8 @@ impl Operator {
                 });
             }
             world.etcd.berth.finding = decision.finding;
-            if !matches!(facts.lock, Lock::Person(_)) {
-                world.etcd.berth.undecided = Inventory::of(&facts)
-                    .undecided()
-                    .into_iter()
-                    .map(|(id, _)| id)
-                    .collect();
+            if facts.leader.is_some() || !matches!(facts.lock, Lock::Person(_)) {
+                published::update(world, &facts);
             }
             let Some(step) = decision.step.filter(|step| last.as_ref() != Some(step)) else {
                 break;
@@ -165,11 +144,10 @@ impl Operator {
     fn describe(&self, world: &World) -> Facts {
         let berth = &world.etcd.berth;
         let nodes = world.etcd.nodes.keys();
-        let released = world
-            .etcd
-            .volumes
-            .iter()
-            .filter(|(_, own)| own.is_released && !berth.has_begun);
+        let released =
+            world.etcd.volumes.iter().filter(|(_, volume)| {
+                (volume.is_released || volume.is_reserved) && !berth.has_begun
+            });
         let retained = released.filter(|(_, own)| {
             own.node
                 .iter()
@@ -206,7 +184,7 @@ impl Operator {
             record: berth.record.clone(),
             has_begun: berth.has_begun,
             copy: berth.copy.clone(),
-            lock: berth.lock.clone(),
+            lock: berth.effective_lock(),
             retained: Vec::from_iter(retained.map(|(name, volume)| {
                 planner::RetainedVolume {
                     name: name.clone(),
@@ -376,8 +354,8 @@ fn provision(world: &mut World, at: usize, node: String, folder: String) {
                 claim_uid: world.etcd.berth.claims[at]
                     .as_ref()
                     .map(|own| own.uid.clone()),
-                is_released: false,
                 is_retained: true,
+                ..Volume::default()
             };
             world.etcd.volumes.insert(folder, volume);
         }
@@ -504,10 +482,13 @@ fn plant(bug: Planted, facts: &mut Facts, world: &World) {
     let claims = facts.servers.iter_mut().flat_map(|own| &mut own.claim);
     let volumes = claims.flat_map(|claim| &mut claim.volume);
     match bug {
-        // These are planted in the servers or in the steps.
+        // These are planted in the servers, in the steps or in berthctl.
         Planted::ServersIgnoreTheRecord
         | Planted::EmptyServersCreateClusters
-        | Planted::RestartDeletesTheClaim => {}
+        | Planted::RestartDeletesTheClaim
+        | Planted::VolumesLookRetained
+        | Planted::SourceIsForgotten
+        | Planted::StartIsForgotten => {}
         Planted::SilentMeansDeleted => facts.nodes.retain(|_, node| !node.is_silent()),
         Planted::NamedMeansBound => volumes.for_each(|volume| volume.is_unbindable = false),
         Planted::SelectorIsIgnored => {

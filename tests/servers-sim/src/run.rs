@@ -7,7 +7,7 @@ use berth_operator_planner::{Finding, Fix, Obstacle, SERVERS};
 
 use crate::accidents::{self, Accident};
 use crate::clock::Run;
-use crate::operator::Planted;
+use crate::planted::Planted;
 use crate::script::{Script, Target};
 use crate::world::{Machine, Pod, RELEASE, Storage, Template, World};
 use crate::{administrator, berthd};
@@ -40,6 +40,8 @@ pub struct Outcome {
     pub servers: Vec<String>,
     /// The StatefulSet's size in the end.
     pub size: usize,
+    /// How often berthctl was interrupted.
+    pub interruptions: usize,
     pub log: Vec<String>,
 }
 
@@ -66,6 +68,7 @@ pub fn play(script: &Script, planted: Option<Planted>, keeps_log: bool) -> Outco
             .filter_map(describe)
             .collect(),
         size: berth.size,
+        interruptions: script.interruptions.len() - run.interruptions.len(),
         outage_s: ended.clone().unwrap_or_default(),
         failure: ended.err(),
         findings,
@@ -77,7 +80,8 @@ pub fn play(script: &Script, planted: Option<Planted>, keeps_log: bool) -> Outco
     }
 }
 
-/// Removes accidents from a failing script for as long as it fails in the same way.
+/// Removes accidents and interruptions from a failing script for as long as it fails in the same
+/// way.
 pub fn shrink(mut script: Script, planted: Option<Planted>) -> Script {
     let kind = |script: &Script| {
         play(script, planted, false)
@@ -95,6 +99,13 @@ pub fn shrink(mut script: Script, planted: Option<Planted>) -> Script {
             }
         }
         episode += 1;
+    }
+    for interruption in (0..script.interruptions.len()).rev() {
+        let mut smaller = script.clone();
+        smaller.interruptions.remove(interruption);
+        if kind(&smaller) == wanted {
+            script = smaller;
+        }
     }
     script.episodes.retain(|own| !own.events.is_empty());
     script

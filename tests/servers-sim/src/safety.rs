@@ -1,10 +1,11 @@
-//! Checks the safety promises against the model's true state, which the planner never sees.
+//! Checks the safety promises against the model's true state, which the planners never see.
 
 use berth_disks::Summary;
 use berth_operator_planner::{Step, ordinal};
+use berthctl_planner::{Change, Progress, SURVIVOR_CLAIM, Source, Step as CommandStep};
 
 use crate::berthd::is_same_cluster;
-use crate::world::{Data, Storage, World};
+use crate::world::{CLAIMS, Data, Storage, World};
 
 /// How long replaced data may go on serving after a node that knows of their successor has become
 /// reachable. The node must answer the operator, which must then tell the servers.
@@ -71,6 +72,78 @@ impl Safety {
             )),
             None => Ok(()),
         }
+    }
+}
+
+/// The state of the checks on one command of berthctl. It spans the command's interruptions.
+#[derive(Default)]
+pub struct CommandSafety {
+    /// The source of the plan that the user has confirmed last.
+    confirmed: Option<Source>,
+    /// The source for which a run has begun to replace the data.
+    begun: Option<Source>,
+    /// True once a run has recorded that the servers may start on the new data.
+    has_started: bool,
+}
+
+impl CommandSafety {
+    /// Fails if the step would destroy data, or depart from what an interrupted run has begun.
+    pub fn check(&mut self, world: &World, step: &CommandStep) -> Result<(), String> {
+        match step {
+            CommandStep::Confirm(_, source) => self.confirmed = Some(source.clone()),
+            CommandStep::Change(Change::Scale {
+                record: Some(record),
+                ..
+            }) if record.progress == Progress::Starting => {
+                self.has_started = true;
+            }
+            // Stopping a server completes the deletion of its PVC, if somebody has begun that.
+            CommandStep::Change(Change::Scale { size: 0, .. }) => {
+                let claims = world.etcd.berth.claims.iter().enumerate();
+                let mut deleted =
+                    claims.filter(|(_, claim)| claim.iter().any(|claim| claim.is_deleting));
+                deleted.try_for_each(|(at, _)| check_retained(world, at))?;
+            }
+            CommandStep::Change(Change::DeleteClaim(name)) if name != SURVIVOR_CLAIM => {
+                let at = CLAIMS.iter().position(|claim| claim == name);
+                at.map_or(Ok(()), |at| check_retained(world, at))?;
+                self.check_replacing(world)?;
+            }
+            CommandStep::Change(Change::CreateFirstClaim | Change::SetCopyAside) => {
+                self.check_replacing(world)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check_replacing(&mut self, world: &World) -> Result<(), String> {
+        let Some(confirmed) = &self.confirmed else {
+            return Err("berthctl replaces data too early: no plan was confirmed".to_owned());
+        };
+        if world.etcd.berth.pods.iter().any(Option::is_some) {
+            return Err("berthctl replaces data too early: a server's pod exists".to_owned());
+        }
+        if self.has_started {
+            return Err("a started cluster is replaced: its changes are lost".to_owned());
+        }
+        let begun = self.begun.get_or_insert_with(|| confirmed.clone());
+        if begun != confirmed {
+            return Err(format!(
+                "an interruption changes the source: {begun:?} becomes {confirmed:?}"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the server's volume would be deleted with its PVC.
+fn check_retained(world: &World, at: usize) -> Result<(), String> {
+    match world.bound_volume(at) {
+        Some((name, volume)) if !volume.is_retained => {
+            Err(format!("berthctl destroys a volume: {name}"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -25,6 +25,15 @@ pub struct Episode {
     pub events: Vec<(u64, Accident)>,
 }
 
+/// One interruption of `kubectl berth restore` or `kubectl berth recover`.
+#[derive(Clone, Copy, Debug)]
+pub struct Interruption {
+    /// The number of steps that berthctl takes before it is killed. Waits do not count.
+    pub after_steps: u64,
+    /// How long the administrator takes to run the command again.
+    pub pause_s: u64,
+}
+
 #[derive(Clone, Debug)]
 pub struct Script {
     /// Decides the choices of the scheduler, the timing of the operator, and the administrator's.
@@ -38,6 +47,9 @@ pub struct Script {
     /// True if the operator may crash after any step while accidents are still happening.
     pub may_crash: bool,
     pub episodes: Vec<Episode>,
+    pub has_backups: bool,
+    /// Each run of berthctl ends with the next of these, unless the command finishes first.
+    pub interruptions: Vec<Interruption>,
 }
 
 /// The sequences of accidents that a seed draws from. A sequence may end after any step.
@@ -90,6 +102,8 @@ impl Script {
             may_rebuild: true,
             may_crash: false,
             episodes: Vec::new(),
+            has_backups: true,
+            interruptions: Vec::new(),
         }
     }
 
@@ -111,7 +125,20 @@ impl Script {
             episodes: (0..random.between(2, 5))
                 .map(|_| draw_episode(random))
                 .collect(),
+            has_backups: random.chance(700),
+            interruptions: (0..random.below(4))
+                .map(|_| draw_interruption(random))
+                .collect(),
         }
+    }
+}
+
+fn draw_interruption(random: &mut Random) -> Interruption {
+    Interruption {
+        after_steps: random.between(1, 25),
+        // The operator releases a lock after 30 s without progress, and takes over a working
+        // cluster after 600 s.
+        pause_s: *random.pick(&[0, 5, 29, 60, 700]),
     }
 }
 
@@ -144,11 +171,14 @@ impl fmt::Display for Script {
             can_count_nodes,
             may_rebuild,
             may_crash,
+            has_backups,
+            interruptions,
             ..
         } = self;
         write!(
             f,
-            "seed {seed}: {nodes} nodes, replicas={replicas}, {storage:?}, Helm {can_count_nodes}, autoRebuild {may_rebuild}, crashes {may_crash}"
+            "seed {seed}: {nodes} nodes, replicas={replicas}, {storage:?}, Helm {can_count_nodes}, autoRebuild {may_rebuild}, crashes {may_crash}, \
+             backups {has_backups}, {interruptions:?}"
         )?;
         self.episodes
             .iter()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use berth_disks::published::Location;
 use berth_disks::{State, Summary};
 use berth_operator_planner::{Finding, LedgerCopy, Lock, Marks, Record, Release};
 use berth_testkit_core::random::Random;
@@ -11,6 +12,9 @@ use berth_testkit_core::random::Random;
 const EPOCH_S: u64 = 1_800_000_000;
 /// How long after power-on a machine's kubelet and agent work.
 const BOOT_S: u64 = 10;
+
+/// The names of the servers' PVCs.
+pub const CLAIMS: [&str; 3] = ["data-berth-0", "data-berth-1", "data-berth-2"];
 
 /// The Helm release that the findings refer to.
 pub const RELEASE: Release = Release {
@@ -115,6 +119,10 @@ pub struct Volume {
     pub claim_uid: Option<String>,
     pub is_released: bool,
     pub is_retained: bool,
+    /// True if berthctl has reserved the volume for its temporary PVC.
+    pub is_reserved: bool,
+    /// True if berthctl has marked the volume, because somebody was deleting its PVC.
+    pub is_rescued: bool,
 }
 
 /// The Helm values that matter to the servers' pods.
@@ -141,7 +149,16 @@ pub struct Namespace {
     pub has_begun: bool,
     pub record: Record,
     pub copy: Option<LedgerCopy>,
+    /// The lock's ConfigMap, which holds no progress.
     pub lock: Lock,
+    /// berthctl's annotation on the StatefulSet.
+    pub progress: Option<berthctl_planner::Record>,
+    /// berthctl's temporary PVC.
+    pub survivor_claim: Option<Claim>,
+    /// The PVCs of the helper pods that an interrupted berthctl has left, one list for each pod.
+    pub helpers: Vec<Vec<String>>,
+    /// The folders that the operator has published for berthctl.
+    pub folders: Vec<Location>,
     pub finding: Option<Finding>,
     pub undecided: BTreeSet<String>,
     pub decided: BTreeSet<String>,
@@ -182,6 +199,7 @@ pub struct World {
     pub storage: Storage,
     pub may_rebuild: bool,
     pub can_count_nodes: bool,
+    pub has_backups: bool,
     pub safeguards: Safeguards,
     pub machines: BTreeMap<String, Machine>,
     pub network_disks: Disk,
@@ -206,6 +224,21 @@ impl Machine {
     /// Returns true if the machine's kubelet and agent work.
     pub fn is_up(&self, now_s: u64) -> bool {
         self.is_on && now_s >= self.switched_s + BOOT_S
+    }
+}
+
+impl Namespace {
+    /// Returns the lock as the operator reads it, which includes berthctl's progress.
+    pub fn effective_lock(&self) -> Lock {
+        match &self.progress {
+            Some(record) => Lock::Person(format!("{record:?}")),
+            None => self.lock.clone(),
+        }
+    }
+
+    /// Returns true if a helper pod keeps the PVC with this name from being deleted.
+    pub fn is_held_by_helper(&self, claim: &str) -> bool {
+        self.helpers.iter().flatten().any(|name| name == claim)
     }
 }
 

@@ -1,12 +1,12 @@
-//! Plays seeded accidents, and the stories of the manual, against the shipped planner.
+//! Plays seeded accidents, and the stories of the manual, against the shipped planners.
 
 use std::iter::once;
 
 use berth_operator_planner::{Fix, Obstacle};
 use berth_servers_sim::accidents::Accident::{self, *};
-use berth_servers_sim::operator::Planted;
+use berth_servers_sim::planted::Planted;
 use berth_servers_sim::run::{Outcome, play};
-use berth_servers_sim::script::{Episode, Script, Target};
+use berth_servers_sim::script::{Episode, Interruption, Script, Target};
 use berth_servers_sim::world::{RELEASE, Storage};
 use berth_testkit_core::repetitions;
 
@@ -111,6 +111,113 @@ fn planted_bugs_are_found() {
     assert_found(NamedMeansBound, Folders, 14, progress);
     assert_found(SelectorIsIgnored, Folders, 2, progress);
     assert_found(DamageIsIgnored, Folders, 9, progress);
+}
+
+/// Returns a script in which `accident` happens to `hit` of the nodes, and a person rebuilds the
+/// cluster.
+fn disaster(storage: Storage, nodes: usize, hit: usize, accident: Accident) -> Script {
+    let episode = Episode {
+        target: Target::Voter,
+        events: vec![(0, accident)],
+    };
+    let mut scripts = (0..20).map(|seed| Script {
+        seed,
+        storage,
+        may_rebuild: false,
+        episodes: vec![episode.clone(); hit],
+        ..Script::calm(nodes)
+    });
+    // With some seeds, the administrator dismisses another ledger instead.
+    let rebuilds = |script: &Script| play(script, None, false).cluster_id.starts_with("by-hand");
+    scripts.find(rebuilds).expect("a seed with a rebuild")
+}
+
+/// Plays the script again and again, and interrupts berthctl one step later each time. Ends once
+/// the command finishes before the interruption.
+fn interrupt_each_step(script: &Script, planted: Option<Planted>) -> impl Iterator<Item = Outcome> {
+    let interrupted = (1..).map(move |after_steps| {
+        let mut script = script.clone();
+        script.interruptions = vec![Interruption {
+            after_steps,
+            pause_s: 40,
+        }];
+        play(&script, planted, false)
+    });
+    interrupted.take_while(|outcome| outcome.interruptions == 1)
+}
+
+/// Promise: `recover`, `restore` and `recover --other-ledger continue` can be interrupted after any
+/// step. The next run then rebuilds the cluster from the same data, and no volume is destroyed.
+#[test]
+fn berthctl_continues_after_any_step() {
+    for (script, command) in [
+        (disaster(Storage::Folders, 3, 2, Destroy), Fix::Recover),
+        (disaster(Storage::Local, 3, 2, Destroy), Fix::Recover),
+        (disaster(Storage::Local, 1, 1, DamageDisk), Fix::Restore),
+        (
+            disaster(Storage::Network, 1, 1, Reinstall),
+            Fix::ContinueOtherLedger,
+        ),
+    ] {
+        let mut steps = 0;
+        for outcome in interrupt_each_step(&script, None) {
+            steps += 1;
+            assert_eq!(outcome.failure, None, "after step {steps} of {script}");
+            assert_eq!(outcome.findings[0].fixes, std::slice::from_ref(&command));
+            assert!(outcome.cluster_id.starts_with("by-hand"), "{outcome:?}");
+        }
+        assert!(steps > 10, "only {steps} steps in {script}");
+    }
+}
+
+/// Promise: berthctl rebuilds the cluster in spite of each of these obstacles.
+#[test]
+fn berthctl_gets_past_obstacles() {
+    for (seed, obstacle) in [
+        (96, "the second server cannot start"),
+        (
+            1_225,
+            "a volume is on a node that the servers' selector excludes",
+        ),
+        (
+            1_364,
+            "somebody has deleted the PVC of the last surviving server",
+        ),
+        (1_415, "a node that may have backups is tainted"),
+        (
+            1_851,
+            "a running server holds a deleted PVC that may have backups",
+        ),
+        (1_896, "a volume is on a drained node"),
+    ] {
+        let script = Script {
+            may_rebuild: false,
+            ..Script::draw(seed)
+        };
+        let outcome = play(&script, None, false);
+        assert_eq!(outcome.failure, None, "{obstacle}");
+        assert!(outcome.cluster_id.starts_with("by-hand"), "{obstacle}");
+    }
+}
+
+/// Promise (negative control): the checks notice a berthctl that forgets its progress, but only if
+/// it is interrupted. They also notice one that deletes a PVC whose volume is not retained.
+#[test]
+fn planted_bugs_of_berthctl_are_found() {
+    let script = disaster(Storage::Local, 1, 1, DamageDisk);
+    for (bug, expected) in [
+        (
+            Planted::SourceIsForgotten,
+            "an interruption changes the source",
+        ),
+        (Planted::StartIsForgotten, "a started cluster is replaced"),
+    ] {
+        assert_eq!(play(&script, Some(bug), false).failure, None);
+        let mut failures = interrupt_each_step(&script, Some(bug)).flat_map(|run| run.failure);
+        assert!(failures.any(|text| text.starts_with(expected)), "{bug:?}");
+    }
+    let failure = play(&script, Some(Planted::VolumesLookRetained), false).failure;
+    assert!(failure.is_some_and(|text| text.starts_with("berthctl destroys a volume")));
 }
 
 /// Promise: an install has three voters on three nodes, and otherwise one.
