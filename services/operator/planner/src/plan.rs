@@ -17,8 +17,8 @@ use crate::{founding, outage, recording, serving, upkeep, volumes};
 /// no progress within this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 /// A manual rebuild counts as finished if the cluster has a leader and berthctl has recorded no
-/// progress for this long. Ten minutes is berthctl's longest wait after the first server has
-/// started: five minutes for each of the other two servers.
+/// progress for this long. After the first server has started, berthctl waits for each of the other
+/// two servers: for one minute, or for five minutes in releases before 0.10.0.
 const FINISHED_AFTER: Duration = Duration::from_secs(600);
 
 /// Returns the operator's next step. If the servers are waiting for something, the result also
