@@ -52,12 +52,14 @@ pub(super) fn without_boots(text: &str) -> String {
 /// What a row is for so long only: "cooling for 30s", "kept for 5m".
 const PASSING: [&str; 2] = ["cooling for ", "kept for "];
 
-/// "cooling for 30s" is "cooling for 20s" when ten more seconds have passed.
+/// "cooling for 30s" is "cooling for 20s" when ten more seconds have passed, and "cooling (period
+/// over)" after thirty.
 pub(crate) fn later(text: &str, passed_ms: u64) -> String {
     let passing = |what: &&'static str| Some((*what, left(text.strip_prefix(*what)?)?));
     match PASSING.iter().find_map(passing) {
+        Some((what, left_ms)) if left_ms <= passed_ms => what.replace("for ", "(period over)"),
         Some((what, left_ms)) => {
-            let left = Duration::from_millis(left_ms.saturating_sub(passed_ms));
+            let left = Duration::from_millis(left_ms - passed_ms);
             format!("{what}{}", humantime::format_duration(left))
         }
         None => text.to_owned(),

@@ -209,7 +209,7 @@ impl Writer<'_> {
             } => sides(
                 "address",
                 address.to_canonical().to_string(),
-                Some(self.address(before.as_ref())),
+                Some(self.previous_address(before.as_ref())),
                 Some(self.address(after.as_ref())),
             ),
             Change::Allocation { key, before, after } => sides(
@@ -259,7 +259,10 @@ impl Writer<'_> {
             }
             Change::Tombstone { key, before, after } => {
                 let expires = |at_ms: u64| format!("kept for {}", self.time_until(at_ms));
-                let before = before.as_ref().map(|row| expires(row.expires_at_ms));
+                let before = before.as_ref().map(|row| match row.expires_at_ms {
+                    at_ms if self.has_passed(at_ms) => "kept (period over)".into(),
+                    at_ms => expires(at_ms),
+                });
                 let after = after.as_ref().map(|row| expires(row.expires_at_ms));
                 sides("tombstone", key.to_string(), before, after)
             }
@@ -469,6 +472,10 @@ impl Writer<'_> {
         settings::duration(until_ms.saturating_sub(self.group.ledger_time_ms))
     }
 
+    fn has_passed(&self, until_ms: u64) -> bool {
+        until_ms <= self.group.ledger_time_ms
+    }
+
     /// Describes an ENI, such as "in use on worker-1, primary 10.0.0.5".
     fn eni(&self, row: &Eni) -> String {
         let node = self.node_name(row.node);
@@ -478,6 +485,20 @@ impl Writer<'_> {
     fn node_name(&self, id: NodeId) -> String {
         let known = self.names.nodes.get(&id).cloned();
         known.unwrap_or_else(|| format!("node {id}"))
+    }
+
+    /// Describes the state that an address had before this event. A period that has run out is not
+    /// shown with its remaining time, because "cooling for 0s" reads as if it had never cooled.
+    fn previous_address(&self, state: Option<&AddressState>) -> String {
+        match state {
+            Some(AddressState::Cooling { until_ms, .. }) if self.has_passed(*until_ms) => {
+                "cooling (period over)".into()
+            }
+            Some(AddressState::Answered { by, until_ms }) if self.has_passed(*until_ms) => {
+                format!("foreign (the host with MAC {by} used this address)")
+            }
+            _ => self.address(state),
+        }
     }
 
     /// Describes an address state, such as "bound web/web-0 on worker-1".
@@ -494,7 +515,7 @@ impl Writer<'_> {
             Some(AddressState::Idle { node, .. }) => format!("idle on {}", self.node_name(*node)),
             Some(AddressState::Lent { node, .. }) => {
                 format!(
-                    "lent to the agent of {}, for pods that start while no server is reachable",
+                    "lent to the agent of {} as a warm address",
                     self.node_name(*node)
                 )
             }

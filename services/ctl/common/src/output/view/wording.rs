@@ -5,13 +5,9 @@ use berth_conventions::output::escape;
 use berth_proto::v1;
 
 /// Pairs of a phrase in the servers' sentences, and its replacement.
-const PHRASES: [(&str, &str); 3] = [
+const PHRASES: [(&str, &str); 2] = [
     ("claim default/", "claim "),
     ("release policy never", "release policy keep"),
-    (
-        ", for pods that start while no server is reachable",
-        " as a warm address",
-    ),
 ];
 
 /// Returns the name of a claim or a claim template as users type it. The cluster `default` is left
@@ -57,8 +53,7 @@ pub fn change_parts(kind: &str, parts: [&str; 3]) -> [String; 3] {
         "claim" | "claim template" => claim_name(key),
         _ => key.to_owned(),
     };
-    let before = with_time_left(&description(kind, before));
-    [key, before, description(kind, after)]
+    [key, description(kind, before), description(kind, after)]
 }
 
 fn description(kind: &str, text: &str) -> String {
@@ -83,43 +78,11 @@ pub fn sentence(text: &str) -> String {
         .fold(escape::line(text).into_owned(), replace)
 }
 
-/// Rewords a temporary state that an event ends. The servers give the time that was left, as in
-/// "cooling for 0s", which reads as if the state had lasted that long.
-fn with_time_left(before: &str) -> String {
-    match before.split_once(" for ") {
-        Some(("cooling" | "kept", "0s")) => before.replace(" for 0s", " (period over)"),
-        Some((state @ ("cooling" | "kept"), left)) => format!("{state} ({left} left)"),
-        _ => match before.split_once(", so no pod gets it for ") {
-            Some((host, _)) => format!("{host})"),
-            None => before.to_owned(),
-        },
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::{change_parts, claim_name};
 
-    /// Promise: the history never shows the time that was left of a period as the period's length.
-    /// Control: a period that begins keeps its length.
-    #[test]
-    fn an_ended_period_does_not_look_short() {
-        let host = "foreign (the host with MAC 02:00:00:00:00:07 uses this address";
-        for (stored, shown) in [
-            ("cooling for 0s", "cooling (period over)"),
-            ("cooling for 1m 10s", "cooling (1m 10s left)"),
-            ("kept for 0s", "kept (period over)"),
-            (
-                format!("{host}, so no pod gets it for 0s)").as_str(),
-                format!("{host})").as_str(),
-            ),
-        ] {
-            let [_, before, after] = change_parts("address", ["10.0.0.2", stored, stored]);
-            assert_eq!([before, after], [shown, stored]);
-        }
-    }
-
-    /// Promise: claims, policies and warm addresses are shown in the manual's words. Controls:
+    /// Promise: claims and policies are shown in the manual's words. Controls:
     /// another cluster's name and a user's description stay as they are.
     #[test]
     fn the_history_uses_the_manuals_words() {
@@ -131,14 +94,10 @@ mod tests {
             change_parts("claim", ["default/shop/db-0", kept, described]),
             ["shop/db-0", "10.0.0.2, keep, held", described]
         );
-        let lent = "lent to the agent of n1, for pods that start while no server is reachable";
         let held = "held for claim default/shop/db-0";
         assert_eq!(
-            change_parts("address", ["10.0.0.2", lent, held])[1..],
-            [
-                "lent to the agent of n1 as a warm address",
-                "held for claim shop/db-0"
-            ]
+            change_parts("address", ["10.0.0.2", "free", held])[2],
+            "held for claim shop/db-0"
         );
     }
 }
