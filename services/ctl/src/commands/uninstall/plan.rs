@@ -156,8 +156,10 @@ fn purge(facts: &Facts, outcome: &Outcome) -> Result<(), Step> {
     if *outcome == Outcome::Clean {
         nodes::purge(facts)?;
     }
-    // The record goes last, because a run that follows an interrupted one needs it.
-    for parts in [&[Part::Kept, Part::Data][..], &[Part::Record]] {
+    // The data go before the admission policies. Otherwise the API server would keep its copy of
+    // berth-members, and could refuse the next install. The record goes last, because a run that
+    // follows an interrupted one needs it.
+    for parts in [&[Part::Data], &[Part::Kept], &[Part::Record]] {
         if let Some(deletion) = inventory.deletion(|part, _| parts.contains(&part)) {
             return Err(Step::Delete(deletion));
         }
