@@ -7,6 +7,9 @@
 
 use serde_json::{Value, json};
 
+/// The label on the objects that Berth has created. It tells `kubectl berth uninstall` which
+/// objects it may delete.
+pub const OWNED_LABEL: &str = "berth.io/owned";
 /// The name of the ConfigMap that records how Berth was installed.
 pub const CONFIG_MAP: &str = "berth-installation";
 /// The namespace of the ConfigMap [`CONFIG_MAP`].

@@ -6,8 +6,6 @@ use berth_disks::{Lineage, Summary};
 
 use crate::progress::{Progress, Record};
 
-/// The label, with the value "true", that marks an object as created by Berth.
-pub const OWNED_LABEL: &str = "berth.io/owned";
 /// The first server's PVC, which receives the new cluster's data.
 pub const FIRST_CLAIM: &str = "data-berth-0";
 /// The temporary PVC through which a helper pod mounts a volume that has no other PVC.

@@ -23,8 +23,8 @@ mod tests;
 mod volumes;
 
 pub use cluster::{
-    BackupStore, Backups, Claim, ClaimRef, Cluster, FIRST_CLAIM, Lock, Node, OWNED_LABEL, Pod,
-    SURVIVOR_CLAIM, Volume, lineage,
+    BackupStore, Backups, Claim, ClaimRef, Cluster, FIRST_CLAIM, Lock, Node, Pod, SURVIVOR_CLAIM,
+    Volume, lineage,
 };
 pub use facts::{Facts, Journal};
 pub use next::{Decision, next_step};

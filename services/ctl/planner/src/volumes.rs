@@ -1,7 +1,9 @@
 //! Manages the servers' PVCs and volumes. A PVC is deleted only if its labels show that it is
 //! Berth's, and only after Kubernetes reports that its volume will be retained.
 
-use crate::cluster::{Claim, Cluster, OWNED_LABEL, SURVIVOR_CLAIM, Volume, ordinal};
+use berth_conventions::installation::OWNED_LABEL;
+
+use crate::cluster::{Claim, Cluster, SURVIVOR_CLAIM, Volume, ordinal};
 use crate::step::{AGAIN, Change, Planned, Step, change, refuse, take};
 
 /// Refuses if a server would mount a PVC that berthctl may not delete. That server would start on

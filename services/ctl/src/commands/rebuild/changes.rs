@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use berth_conventions::installation::OWNED_LABEL;
 use berth_conventions::output::note;
 use berth_conventions::rebuild::{COPY, CURRENT, HOLDER, LOCK, PREVIOUS, PROGRESS};
 use berth_disks::published::{CONFIG_MAP, DECIDED};
-use berthctl_planner::{Change, FIRST_CLAIM, OWNED_LABEL, Record, SURVIVOR_CLAIM};
+use berthctl_planner::{Change, FIRST_CLAIM, Record, SURVIVOR_CLAIM};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{
     ConfigMap, PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements,

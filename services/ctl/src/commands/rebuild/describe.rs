@@ -4,6 +4,7 @@
 #[cfg(test)]
 mod tests;
 
+use berth_conventions::installation::OWNED_LABEL;
 use berth_conventions::rebuild::{COPY, CURRENT, HOLDER, LOCK, OPERATOR, PROGRESS};
 use berth_disks::Lineage;
 use berth_disks::published::{
@@ -11,7 +12,7 @@ use berth_disks::published::{
 };
 use berth_proto::v1::LedgerCopy;
 use berthctl_planner::{
-    self as planner, BackupStore, Backups, ClaimRef, Cluster, Lock, OWNED_LABEL, Progress, Record,
+    self as planner, BackupStore, Backups, ClaimRef, Cluster, Lock, Progress, Record,
 };
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::StatefulSet;

@@ -5,6 +5,7 @@
 //! `cargo xtask regenerate` renders `chart.json` from the Helm chart. So this command and the hooks
 //! of `helm uninstall` share one definition of the clean-up.
 
+use berth_conventions::installation::OWNED_LABEL;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Container, EnvVar, PodSpec, ServiceAccount};
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
@@ -14,7 +15,6 @@ use serde_json::Value;
 
 use super::names::PURGE;
 use super::object::{COMPONENT_LABEL, Texts};
-use super::ownership::OWNED_LABEL;
 use super::record::Record;
 use berthctl_common::error::Error;
 

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use berth_conventions::installation::KEY;
+use berth_conventions::installation::OWNED_LABEL;
 use berth_conventions::rebuild::{COPY, HOLDER};
 use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 
@@ -16,9 +17,6 @@ use super::helm;
 use super::names::{ACCOUNT, CLEAN_UP, CLUSTER_ROLE, Name, Part, ROLE};
 use super::object::{Body, COMPONENT_LABEL, Id, NAME_LABEL, Object, Texts};
 
-/// The label on the objects that Berth has created. It tells `kubectl berth uninstall` which
-/// objects it may delete.
-pub const OWNED_LABEL: &str = "berth.io/owned";
 /// The annotation in which the chart states the highest cluster version that its release supports.
 pub const VERSION_ANNOTATION: &str = "berth.io/max-cluster-version";
 /// The field managers under which the API server records the operator's writes. It uses "unknown"

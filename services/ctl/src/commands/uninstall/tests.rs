@@ -6,10 +6,10 @@ mod simulation;
 
 use std::collections::BTreeSet;
 
+use berth_conventions::installation::OWNED_LABEL;
 use serde_json::{Value, json};
 
 use super::object::Object;
-use super::ownership::OWNED_LABEL;
 use objects::{Installer, install, strangers};
 use simulation::{Simulation, parse};
 

@@ -1,8 +1,7 @@
 //! Builds the objects of an install, and objects of others that resemble them.
 
+use berth_conventions::installation::OWNED_LABEL;
 use serde_json::{Value, json};
-
-use crate::commands::uninstall::ownership::OWNED_LABEL;
 
 /// The objects of release 0.9.0's `deploy/berth.yaml`, without the fields that an uninstall does
 /// not read.
