@@ -10,6 +10,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use berth_client::Client;
 use berth_console::SignIn;
 use berth_listener::{Listener, Port, serve_http};
+use berth_proto::v1;
 use clap::Args;
 use tonic::Status;
 
@@ -33,7 +34,8 @@ impl Console {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         // Test the connection first, because a wrong endpoint or certificate can be explained
         // better in the terminal than in the browser.
-        session.client().cluster_status(Default::default()).await?;
+        let status = session.client().cluster_status(Default::default()).await?;
+        let client = client_for_all_servers(session, &status.members)?;
         let failed = |error| {
             Error::with_remedy(
                 format!("the console cannot listen: {error}"),
@@ -55,13 +57,35 @@ impl Console {
         berth_conventions::output::print(&format!("http://{address}/#token={token}"))
             .map_err(Error::Output)?;
         berth_conventions::output::note("Open this address in a browser. Ctrl-C signs you out.");
-        let router = berth_console::router(sign_in(&token, session.client().clone()));
+        let router = berth_console::router(sign_in(&token, client));
         serve_http(listener, None, router, std::future::pending()).await;
         Err(Error::with_remedy(
             "the console has stopped",
             "start it again",
         ))
     }
+}
+
+/// Returns a client that knows all `members`, not only the configured endpoints. A server that is
+/// dead or cut off cannot name the new leader, so the console must be able to ask the others.
+fn client_for_all_servers(session: &Session, members: &[v1::Member]) -> Result<Client, Error> {
+    let mut connection = session.connection().clone();
+    let scheme = |endpoint: &str| endpoint.split(':').next().map(str::to_owned);
+    // A single server has no successor, and `kubectl berth` already has a tunnel to every server.
+    if members.len() == 1 || !connection.tunnels.is_empty() {
+        return Ok(session.client().clone());
+    }
+    for member in members {
+        let endpoint = &member.client_endpoint;
+        let known = &connection.endpoints;
+        // Skip other URL schemes, so that the client never changes from TLS to clear text.
+        let has_same_scheme = known.iter().all(|other| scheme(other) == scheme(endpoint));
+        if has_same_scheme && !known.contains(endpoint) {
+            connection.endpoints.push(endpoint.clone());
+        }
+    }
+    let widened = Session::open(&connection, session.format())?;
+    Ok(widened.client().clone())
 }
 
 /// Returns an authenticator that accepts only requests with the bearer `token`. The token is needed
@@ -73,7 +97,8 @@ fn sign_in(token: &str, client: Client) -> SignIn {
     Arc::new(move |request| match request.headers.get(AUTHORIZATION) {
         Some(header) if blake3::hash(header.as_bytes()) == expected => Ok(user(&client)),
         _ => Err(Status::unauthenticated(
-            "you are not signed in, or `berthctl console` was restarted; open the whole address that it printed, including #token=",
+            "you are not signed in, or `berthctl console` was restarted; open the whole address that it printed, including #token=, \
+             or send the text after #token= in the header `Authorization: Bearer TOKEN`",
         )),
     })
 }
