@@ -108,6 +108,20 @@ fn lines(all: &Map<String, Value>) -> String {
     format!("{{\n{}\n}}", lines.join(",\n"))
 }
 
+fn security_schemes() -> Value {
+    json!({
+        "token": {
+            "type": "http",
+            "scheme": "bearer",
+            "description": "For `berthctl console`: the text after #token= in the address that it prints.",
+        },
+        "certificate": {
+            "type": "mutualTLS",
+            "description": "For a server's HTTPS port: an administrator's or an observer's certificate.",
+        },
+    })
+}
+
 fn document() -> String {
     let mut schemas = Schemas::default();
     let paths = lines(
@@ -124,9 +138,12 @@ fn document() -> String {
     let body = json!({"schema": {"type": "object", "properties": {"error": error}}});
     let responses = json!({"Refused": {"description": "Why not, and what to do", "content": {"application/json": body}}});
     let info = json!({"title": "Berth", "version": "v1"});
+    let schemes = security_schemes();
+    // Any one of these is enough. The empty entry stands for a call without credentials.
+    let security = json!([{"token": []}, {"certificate": []}, {}]);
     let schemas = lines(&schemas.0);
     format!(
-        r#"{{"openapi":"3.1.0","info":{info},"paths":{paths},"components":{{"responses":{responses},"schemas":{schemas}}}}}"#
+        r#"{{"openapi":"3.1.0","info":{info},"security":{security},"paths":{paths},"components":{{"responses":{responses},"securitySchemes":{schemes},"schemas":{schemas}}}}}"#
     ) + "\n"
 }
 

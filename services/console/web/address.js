@@ -1,4 +1,4 @@
-// Arithmetic on addresses as the server writes them. What people type into a form is read by the server.
+// Arithmetic on addresses, and their usual spellings. The server still validates what people type.
 
 export function parseCidr(cidr) {
   const [text, length] = cidr.split("/");
@@ -45,4 +45,28 @@ export function typedRange(word) {
   const isIpv6 = !word.includes(".") && URL.canParse(`http://[${address}]`);
   if (!(isIpv4 || isIpv6) || length > (isIpv4 ? 32 : 128)) return null;
   return parseRange(cidrText(parseCidr(word)));
+}
+
+// Parses an address, a CIDR or a range such as 10.0.3.9-10.0.3.20 or 10.0.3.9-20. Returns null for any other text.
+export function typedSpan(text) {
+  const [start, end, ...rest] = text.split(/[-\u2010\u2011\u2013\u2014]/).map((part) => part.trim());
+  if (end === undefined) return typedRange(start);
+  const from = typedRange(start);
+  const to = typedRange(/[.:]/.test(end) ? end : start.replace(/[^.:]*$/, () => end));
+  const isValid = rest.length === 0 && from && from.bits === to?.bits && from.first <= to.first && !text.includes("/");
+  return isValid ? { ...from, last: to.last } : null;
+}
+
+// Returns the bare address if the text is one address as logs write it, such as 10.0.3.7/24 or [fd00::7]:443.
+// Returns any other text unchanged.
+export function plainAddress(text) {
+  const bare = text
+    .trim()
+    .replace(/^\[(.*)\](:\d+)?$/, "$1")
+    .replace(/^::ffff:(?=\d+\.)/i, "")
+    .replace(/^([\d.]{7,}):\d+$/, "$1");
+  const range = typedRange(bare);
+  if (!range) return text;
+  const address = parseCidr(bare);
+  return range.first === address.first && range.first !== range.last ? bare : addressAt(address, 0);
 }

@@ -1,4 +1,10 @@
-// Calls to the API, and the loop that repeats them while a page is open.
+// Calls to the API, and the choice between the leader's answer and the answering server's own.
+
+const LEADER_TIMEOUT_MS = 2500;
+const NO_LEADER = "This server reaches no leader, so the pages may be out of date. See Cluster.";
+
+// Aborted while the leader cannot be asked. That ends the reads that wait for it, and makes new reads skip it.
+let leaderCalls = new AbortController();
 
 export const session = { may_read: true, may_change: false };
 
@@ -12,10 +18,10 @@ export function takeToken() {
   history.replaceState(null, "", "#/");
 }
 
-export async function request(path, body, timeoutMs = 15_000) {
+export async function request(path, body, timeoutMs = 15_000, cancel = undefined) {
   const headers = { "content-type": "application/json" };
   if (localStorage.token) headers.authorization = `Bearer ${localStorage.token}`;
-  const signal = AbortSignal.timeout(timeoutMs);
+  const signal = AbortSignal.any([AbortSignal.timeout(timeoutMs), cancel].filter(Boolean));
   const response = await fetch(path, {
     method: body ? "POST" : "GET",
     headers,
@@ -26,29 +32,46 @@ export async function request(path, body, timeoutMs = 15_000) {
   if (answer && response.ok) return answer;
   const message = answer?.error?.message ?? "The server does not answer. Wait, or open the console of another server.";
   const error = new Error(message.replace(/^\w+_wall_ms:?/, "That time"));
-  throw Object.assign(error, { passes: !answer || response.status >= 429, status: response?.status });
+  const passes = !answer || response.status >= 429;
+  throw Object.assign(error, { passes, status: response?.status, leader: answer?.error?.leader_endpoint });
 }
 
-export const call = (method, fields = {}, timeoutMs) => request(`api/berth.v1.${method}`, fields, timeoutMs);
+export const call = (method, fields = {}, ...limits) => request(`api/berth.v1.${method}`, fields, ...limits);
 
-// Any replica answers, also without a leader.
-export const read = (method, fields) => call(method, { ...fields, stale: true });
+const readStale = (method, fields, timeoutMs) => call(method, { ...fields, stale: true }, timeoutMs);
 
-// The leader knows more, if there is one.
-export const readLeader = (method, fields) => call(method, fields, 2500).catch(() => read(method, fields));
+// Reads from the leader, as berthctl does. If that is impossible, the server answers from its own data.
+export async function read(method, fields, timeoutMs) {
+  try {
+    return await call(method, fields, timeoutMs, leaderCalls.signal);
+  } catch (error) {
+    if (!error.passes) throw error;
+    return readStale(method, fields, timeoutMs);
+  }
+}
+
+// Finds out whether the leader can be asked. Returns why the answers may be old, or "" if they are current.
+export async function checkLeader() {
+  try {
+    await call("Admin/ListMembers", {}, LEADER_TIMEOUT_MS);
+    if (leaderCalls.signal.aborted) leaderCalls = new AbortController();
+    return "";
+  } catch (error) {
+    if (!error.passes) return error.message;
+    leaderCalls.abort();
+    // A follower cannot forward a call that came with a certificate. It names its leader, so its own data are current.
+    if (error.leader) return "";
+    return call("Admin/ClusterStatus", {}, LEADER_TIMEOUT_MS).then(
+      () => NO_LEADER,
+      ({ message }) => message,
+    );
+  }
+}
 
 // A stale read shares a large cluster's findings with other readers. A follower's answer is not complete.
 export async function readFindings() {
-  const shared = await read("Usage/ListWarnings");
-  return shared.complete ? shared : call("Usage/ListWarnings", {}, 2500).catch(() => shared);
+  const shared = await readStale("Usage/ListWarnings");
+  return shared.complete ? shared : read("Usage/ListWarnings");
 }
 
 export const pause = (ms) => new Promise((resume) => setTimeout(resume, ms));
-
-// Runs `step` until the element has left the page. A hidden tab asks nothing.
-export async function repeat(element, everyMs, step) {
-  await step();
-  for (await pause(everyMs); element.isConnected; await pause(everyMs)) {
-    if (!document.hidden) await step();
-  }
-}

@@ -1,12 +1,13 @@
 // Chooses the page by the address, and keeps the header up to date.
-import { call, pause, repeat, request, session, takeToken } from "./api.js";
+import { pause, request, session, takeToken } from "./api.js";
 import { bgp } from "./bgp.js";
 import { denials } from "./denials.js";
-import { fill, go, h, say, section } from "./dom.js";
+import { fill, go, h, section } from "./dom.js";
 import { flows } from "./flows.js";
 import { historyPage } from "./history.js";
 import { holdingsPage } from "./holdings.js";
 import { attention, claims, cluster, nodes, search } from "./lists.js";
+import { startRefreshing } from "./live.js";
 import { markShown, settings } from "./query.js";
 import { reference } from "./reference.js";
 import { subnet } from "./subnet.js";
@@ -18,7 +19,7 @@ const PAGES = {
   __proto__: null,
   "": subnets,
   vswitch: subnet,
-  cidr: ({ name, at, by }) => subnet({ cidr: name, at, by }),
+  cidr: ({ name, ...query }) => subnet({ ...query, cidr: name }),
   history: historyPage,
   holdings: holdingsPage,
   api: reference,
@@ -36,8 +37,8 @@ const PAGES = {
   pod,
   search,
 };
-const PARTS = ["main", "#banner", "#user", "footer", "#theme", "#search input"];
-const [main, banner, user, footer, theme, box] = PARTS.map((one) => document.querySelector(one));
+const PARTS = ["main", "#user", "footer", "#theme", "#search input"];
+const [main, user, footer, theme, box] = PARTS.map((one) => document.querySelector(one));
 let visits = 0;
 
 function whoIs(name) {
@@ -87,18 +88,6 @@ async function show(event) {
   scrollTo(0, 0);
 }
 
-async function checkLeader() {
-  try {
-    const { leader_id } = await call("Admin/ClusterStatus");
-    say(
-      banner,
-      leader_id === "0" ? "This server reaches no leader, so the pages may be out of date. See Cluster." : "",
-    );
-  } catch (error) {
-    say(banner, error.passes ? error.message : "");
-  }
-}
-
 function applyTheme() {
   document.documentElement.style.colorScheme = localStorage.theme = theme.value;
   document.querySelector("canvas")?.dispatchEvent(new Event("theme"));
@@ -121,4 +110,4 @@ addEventListener("keydown", (event) => {
 addEventListener("hashchange", show);
 applyTheme();
 show();
-repeat(banner, 2000, checkLeader);
+startRefreshing();

@@ -1,6 +1,7 @@
 // BGP peers, and the nodes' sessions with them.
 import { call, read, session } from "./api.js";
-import { count, h, link, links, live, section, table, time } from "./dom.js";
+import { count, h, link, links, section, table, time } from "./dom.js";
+import { live } from "./live.js";
 
 const ROWS_MAX = 200;
 const NODES_MAX = 5;

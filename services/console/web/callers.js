@@ -1,5 +1,5 @@
 // Who may have been behind the address of a node or an egress claim.
-import { call, read } from "./api.js";
+import { read } from "./api.js";
 import { count, field, form, go, h, link, table } from "./dom.js";
 import { sentence } from "./hints.js";
 import { holderLink } from "./lanes.js";
@@ -25,8 +25,7 @@ async function narrowed({ address, at, peer, port }) {
     ports: port ? [port] : [],
   };
   const request = { sightings: [sighting], margin_ms: MARGIN_MS };
-  const asked = call("Flows/ListCallers", request, TIMEOUT_MS);
-  const { callers, gaps } = await asked.catch(() => read("Flows/ListCallers", request));
+  const { callers, gaps } = await read("Flows/ListCallers", request, TIMEOUT_MS);
   return { ...callers[0], gaps };
 }
 

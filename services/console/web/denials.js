@@ -1,6 +1,7 @@
 // Connections that NetworkPolicies have denied.
 import { call } from "./api.js";
-import { count, field, form, go, h, link, live, section, table, time } from "./dom.js";
+import { count, field, form, go, h, link, section, table, time } from "./dom.js";
+import { live } from "./live.js";
 
 const ROWS_MAX = 200;
 

@@ -1,11 +1,14 @@
 // The parts that pages are made of. A string always becomes a text node, never markup.
-import { read, repeat } from "./api.js";
+import { listen, patch } from "./patch.js";
 
 const SVG = ["svg", "rect", "line", "polyline", "polygon", "path", "g", "text", "title"];
 
 const nodes = (children) => children.flat(Infinity).filter((child) => child || child === 0);
 
 export const fill = (element, ...children) => element.replaceChildren(...nodes(children));
+
+// Like `fill`, but keeps the elements that stay. Use it for everything that a refresh changes.
+export const update = (element, ...children) => patch(element, [...h("div", children).childNodes]);
 
 // Screen readers announce every write to a live region, also one that changes nothing.
 export function say(element, text) {
@@ -19,18 +22,27 @@ export function h(selector, ...children) {
     ? document.createElementNS("http://www.w3.org/2000/svg", tag)
     : document.createElement(tag);
   element.classList.add(...classes);
+  const listeners = {};
   for (const [name, value] of Object.entries(children[0]?.constructor === Object ? children.shift() : {})) {
     if (name === "style") Object.assign(element.style, value);
-    else if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
+    else if (name.startsWith("on")) listeners[name.slice(2)] = value;
     else if (value !== undefined && value !== false) element.setAttribute(name, value);
   }
+  listen(element, listeners);
   fill(element, children);
   return element;
 }
 
 export const href = (page, fields) =>
   `#/${page}?${new URLSearchParams(Object.entries(fields).filter(([, value]) => value))}`;
-export const go = (page, fields) => void (location.hash = href(page, fields));
+
+// Opens a page. If that page is already open, it reads its data again.
+export function go(page, fields) {
+  const before = location.hash;
+  location.hash = href(page, fields);
+  if (location.hash === before) dispatchEvent(new Event("refresh"));
+}
+
 export const link = (kind, name, text = name) => name && h("a", { href: href(kind, { name }) }, text);
 export const links = (kind, names) => names.map((name, at) => [at > 0 && ", ", link(kind, name)]);
 export const section = (title, ...children) => h("section", title && h("h2", title), children);
@@ -59,7 +71,7 @@ export function time(ms) {
 
 export const utc = (ms) => (+ms ? new Date(+ms).toISOString() : null);
 
-export const moment = (text) => (text ? Math.max(1, new Date(text).getTime()) : undefined);
+const moment = (text) => (text ? Math.max(1, new Date(text).getTime()) : undefined);
 
 export const facts = (all) =>
   h(
@@ -84,7 +96,17 @@ export function table(columns, items, none) {
 }
 
 export const field = (label, name, more) => h("label", label, h("input", { name, ...more }));
-export const timeField = (label, name, ms) => field(label, name, { type: "datetime-local", step: 1, value: time(ms) });
+export const timeField = (label, name, ms) =>
+  field(label, name, { type: "datetime-local", step: 1, value: time(ms), "data-ms": ms });
+
+// Returns a form's values by name, with times in milliseconds. A time that the user did not change keeps its exact
+// value: its field shows no milliseconds, and is ambiguous in the hour when summer time ends.
+export function valuesOf(form) {
+  const values = Object.fromEntries(new FormData(form));
+  for (const { name, value, dataset } of form.querySelectorAll("[type=datetime-local]"))
+    values[name] = value && time(moment(value)) === time(dataset.ms) ? +dataset.ms : moment(value);
+  return values;
+}
 
 export function form(fields, action, submit) {
   const refusal = problem();
@@ -92,49 +114,10 @@ export function form(fields, action, submit) {
     event.preventDefault();
     try {
       say(refusal, "");
-      await submit(Object.fromEntries(new FormData(event.target)));
+      await submit(valuesOf(event.target), event.target);
     } catch (error) {
       say(refusal, error.message);
     }
   };
   return h("form", { onsubmit }, fields, h("button", action), refusal);
-}
-
-// Keeps what `render` returns up to date. While the server is away, the last content stays.
-export function live(render, everyMs = 5000) {
-  const [refusal, content] = [problem(), h("div")];
-  const box = h("div", { "aria-busy": true }, refusal, content);
-  let newest = 0;
-  box.refresh = async () => {
-    const turn = ++newest;
-    try {
-      const next = h("div", await render());
-      if (turn === newest && !next.isEqualNode(content)) fill(content, [...next.childNodes]);
-      say(refusal, "");
-    } catch (error) {
-      say(refusal, error.message);
-    }
-    box.removeAttribute("aria-busy");
-  };
-  // A new table would take the focus from somebody who is tabbing through the old one.
-  repeat(box, everyMs, () => content.querySelector(":focus-visible") || box.refresh());
-  return box;
-}
-
-// A list that grows by a page at a time. A filtered page may be empty although more follow.
-export function paged(method, fields, key, render) {
-  let wanted = 100;
-  const more = button("Show more", () => ((wanted += 100), list.refresh()));
-  const list = live(async () => {
-    let [items, page_token] = [[], ""];
-    do {
-      const page = await read(method, { ...fields, page_token });
-      items.push(...page[key]);
-      page_token = page.next_page_token;
-    } while (page_token && items.length < wanted);
-    more.hidden = !page_token;
-    return render(items);
-  });
-  more.hidden = true;
-  return [list, more];
 }

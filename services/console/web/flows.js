@@ -1,28 +1,12 @@
 // Who calls whom in a namespace.
 import { rangeText, typedRange } from "./address.js";
 import { call, read } from "./api.js";
-import {
-  button,
-  count,
-  field,
-  fill,
-  form,
-  go,
-  h,
-  href,
-  link,
-  live,
-  moment,
-  say,
-  section,
-  time,
-  timeField,
-  utc,
-} from "./dom.js";
+import { button, count, field, form, go, h, href, link, say, section, time, timeField, update, utc } from "./dom.js";
 import { graph, groupName } from "./graph.js";
 import { sentence } from "./hints.js";
 import { everyPage } from "./inventory.js";
 import { List, rangesOf, wordsOf } from "./list.js";
+import { live } from "./live.js";
 import { settings } from "./query.js";
 
 // Each question makes every node read its disk.
@@ -102,13 +86,13 @@ class Calls {
       onSelect: (rows) => this.draw(rows),
     });
     this.list.filter.addEventListener("input", () => this.refilter());
-    this.element = this.list.live(() => this.load(), REFRESH_MS);
+    this.element = this.list.live(() => this.load(), { everyMs: REFRESH_MS });
   }
 
   async load() {
     const answer = await call("Flows/ListFlows", { ...this.request, by_workload: true }, TIMEOUT_MS);
     const lacking = answer.gaps.map((gap) => sentence(gap.message));
-    fill(this.warnings, ...lacking.map((text) => h("p.warn", text)));
+    update(this.warnings, ...lacking.map((text) => h("p.warn", text)));
     this.period = { from_wall_ms: answer.from_wall_ms, until_wall_ms: answer.until_wall_ms };
     await this.findHolders(this.typedAddresses());
     const rows = answer.flows
@@ -161,16 +145,12 @@ class Calls {
     say(this.widen, chosen ? `Show more than ${chosen}` : "");
     const drawn = rows.filter((one) => this.showsRoutine || !isRoutine(one));
     const hidden = rows.length - drawn.length;
-    const next = h(
-      "div",
+    update(
+      drawing,
       drawn.length > 0 && graph(drawn, this.request.namespace, { chosen, choose: (name) => this.choose(name) }),
       hidden > 0 &&
         h("p.muted", `Not drawn: DNS, and probes and other calls from nodes (${count(hidden)} of the rows below).`),
     );
-    if (next.isEqualNode(drawing)) return;
-    const focused = drawing.querySelector(":focus")?.dataset.id;
-    fill(drawing, [...next.childNodes]);
-    [...drawing.querySelectorAll(".box")].find((box) => box.dataset.id === focused)?.focus({ preventScroll: true });
   }
 }
 
@@ -193,13 +173,11 @@ export function flows({ from, until, ...query }) {
     go("flows", {
       ...(said.namespace === namespace && settings()),
       ...said,
-      from: moment(said.from),
-      until: moment(said.until),
     }),
   );
   const title = from ? `Calls of ${namespace}` : `An hour of calls of ${namespace}`;
   const result = namespace
     ? section(title, new Calls({ namespace, from_wall_ms: from, until_wall_ms: until }).element)
-    : section("Choose a namespace", live(namespaces, REFRESH_MS));
+    : section("Choose a namespace", live(namespaces, { isCostly: true }));
   return ["Flows", section("", question), result];
 }

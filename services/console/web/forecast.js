@@ -1,6 +1,7 @@
 // How full a subnet is, how it grows, and what if.
 import { read } from "./api.js";
-import { count, facts, field, form, h, live, section, time } from "./dom.js";
+import { count, facts, field, form, h, section, time } from "./dom.js";
+import { live } from "./live.js";
 import { projection } from "./projection.js";
 
 const HOUR_MS = 3_600_000;

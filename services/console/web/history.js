@@ -1,24 +1,10 @@
 // Timelines, newest first, and the page that filters them.
-import { read, repeat } from "./api.js";
-import {
-  button,
-  field,
-  fill,
-  form,
-  go,
-  h,
-  link,
-  moment,
-  problem,
-  say,
-  section,
-  stateName,
-  swatch,
-  time,
-  timeField,
-} from "./dom.js";
-import { hints } from "./hints.js";
+import { read } from "./api.js";
+import { button, field, form, go, h, link, say, section, stateName, swatch, time, timeField, update } from "./dom.js";
+import { hints, sentence } from "./hints.js";
 import { holdingsLink, standing } from "./holdings.js";
+import { Watcher } from "./live.js";
+import { historyRequest, namedFilter, withAddressesOfWords } from "./subject.js";
 
 const KINDS = ["address", "pod", "node", "claim", "eni", "vswitch"];
 const PAGE = 50;
@@ -27,30 +13,35 @@ const CHANGES_MAX = 8;
 // A search for words reads so many empty pages before it waits for a click.
 const TRIES = 20;
 
-export function historyPage({ kind = "address", name, namespace, by, words, from, until }) {
+export function historyPage({ kind = "address", name, namespace, cluster, by, words, from, until }) {
   const kinds = h(
     "select",
     { name: "kind" },
-    KINDS.map((one) => h("option", { selected: one === kind }, one)),
+    KINDS.map((one) => h("option", { value: one, selected: one === kind }, one === "address" ? "address or pod" : one)),
   );
   const fields = [
     h("label", "Kind", kinds),
     field("Name", "name", { value: name }),
     field("Namespace", "namespace", { value: namespace }),
+    field("Cluster", "cluster", { value: cluster, size: 10 }),
     field("By", "by", { value: by }),
     field("Words", "words", { value: words }),
     timeField("From", "from", from),
     timeField("Until", "until", until),
   ];
-  const filter = (said) => go("history", { ...said, from: moment(said.from), until: moment(said.until) });
-  const asked = { [kind]: name?.trim() || undefined, namespace, from_wall_ms: from, until_wall_ms: until };
+  const names = { namespace: namespace?.trim(), cluster: cluster?.trim(), ...namedFilter(kind, name?.trim()) };
+  const filter = withAddressesOfWords({ ...names, words, from_wall_ms: from, until_wall_ms: until });
+  const { words: otherWords, ...asked } = filter;
   // A holding has no caller, words or ENI.
-  const hasStart = +from <= Math.min(until ?? Infinity, Date.now()) && !by && !words && !asked.eni;
+  const hasStart = +from <= Math.min(until ?? Infinity, Date.now()) && !by && !otherWords && !asked.eni;
   return [
     "History",
-    section("", form(fields, "Filter", filter)),
+    section(
+      "",
+      form(fields, "Filter", (said) => go("history", said)),
+    ),
     hasStart && standing(asked),
-    timeline({ ...asked, by, words }, "Events"),
+    timeline({ ...filter, by }, "Events"),
   ];
 }
 
@@ -90,67 +81,83 @@ function event({ changes, wall_time_ms, revision, cause, principal, reason }, ad
   );
 }
 
+// Returns a button that switches between pressed and not pressed, and then calls `onchange`.
+function toggle(text, onchange) {
+  const onclick = ({ target }) => {
+    target.ariaPressed = !isPressed(target);
+    onchange();
+  };
+  return h("button", { "aria-pressed": "false", onclick }, text);
+}
+
+const isPressed = (element) => element.ariaPressed === "true";
+
+// The buttons only record what the user wants, and `load` does all reading. So pages always arrive in order.
 class Timeline {
-  list = h("ol.timeline", { "aria-busy": true });
+  list = h("ol.timeline");
+  gaps = h("div");
   note = h("p.muted", { role: "status" });
-  refusal = problem();
-  more = button("Show older", () => this.attempt(async () => this.more.hidden || this.older()));
-  tail = h(
-    "button",
-    { "aria-pressed": "false", onclick: () => (this.tail.ariaPressed = this.tail.ariaPressed !== "true") },
-    "Live tail",
-  );
-  bookkeeping = h("button", { "aria-pressed": "false", onclick: () => this.toggle() }, "Show bookkeeping");
-  cursor = {};
+  more = button("Show older", () => this.showOlder());
+  pause = toggle("Pause", () => this.watcher.refresh());
+  bookkeeping = toggle("Show bookkeeping", () => this.watcher.refresh());
+  // The shown events, newest first.
+  groups = [];
+  groupsMax = EVENTS_MAX;
 
   constructor(filter) {
     this.filter = filter;
+    this.request = historyRequest(filter);
     this.more.hidden = true;
-    this.bookkeeping.hidden = Boolean(filter.address);
-    repeat(this.list, 1000, () => {
-      if (!this.revision) return this.attempt(async () => this.revision || this.older());
-      if (this.tail.ariaPressed === "true") return this.attempt(() => this.newer());
-    });
+    this.bookkeeping.hidden = Boolean(this.request.address);
+    this.watcher = new Watcher(this.list, () => this.load(), { everyMs: 2000 });
   }
 
-  // One step at a time, in order.
-  attempt(step) {
-    this.last = Promise.resolve(this.last).then(async () => {
-      say(this.refusal, (await step().catch((error) => error))?.message ?? "");
-      this.list.ariaBusy = null;
-    });
-    return this.last;
+  showOlder() {
+    this.wantsOlder = true;
+    this.watcher.refresh();
   }
 
-  toggle() {
-    this.bookkeeping.ariaPressed = this.bookkeeping.ariaPressed !== "true";
-    return this.attempt(() => {
-      fill(this.list);
-      Object.assign(this, { cursor: {}, revision: undefined });
-      return this.older();
-    });
+  async load() {
+    const isBrief = !isPressed(this.bookkeeping);
+    if (isBrief !== this.isBrief) Object.assign(this, { isBrief, groups: [], cursor: {}, revision: undefined });
+    const needsOlder = !this.revision || (this.wantsOlder && !this.more.hidden);
+    this.wantsOlder = false;
+    if (needsOlder) await this.older();
+    if (isPressed(this.pause)) throw new Error("Its timeline is paused.");
+    await this.newer();
   }
 
   async page(fields) {
-    const { address, claim, eni } = this.filter;
-    const isBrief = this.bookkeeping.ariaPressed !== "true";
+    const { address, claim, eni } = this.request;
     // The timeline of one address, claim or ENI needs each of its events.
-    const hide_bookkeeping = isBrief && !(address || claim || eni);
-    const view = { hide_bookkeeping, fold_imports: isBrief, with_reservations: true };
-    const page = await read("Admin/ListHistory", { ...this.filter, ...view, page_size: PAGE, ...fields });
-    return { ...page, items: page.groups.map((group) => event(group, address, isBrief)) };
+    const view = { hide_bookkeeping: this.isBrief && !(address || claim || eni), fold_imports: this.isBrief };
+    const page = await read("Admin/ListHistory", { ...this.request, ...view, page_size: PAGE, ...fields });
+    update(
+      this.gaps,
+      page.gaps.map((gap) => h("p.warn", sentence(gap.message))),
+    );
+    return page;
+  }
+
+  show(groups) {
+    this.groups = groups;
+    update(
+      this.list,
+      groups.map((group) => event(group, this.request.address, this.isBrief)),
+    );
   }
 
   async older(tries = TRIES) {
-    const { items, more, next_page_token, revision, kept_since_wall_ms } = await this.page({
+    const { groups, more, next_page_token, revision, kept_since_wall_ms } = await this.page({
       newest_first: true,
       ...this.cursor,
     });
-    this.list.append(...items);
+    this.show([...this.groups, ...groups]);
+    this.groupsMax += groups.length;
     this.revision ??= revision;
     this.cursor = { page_token: next_page_token };
     this.more.hidden = !more;
-    const goesOn = more && items.length === 0 && tries > 0 && this.list.isConnected;
+    const goesOn = more && groups.length === 0 && tries > 0 && this.list.isConnected;
     const none = this.list.firstChild ? "" : more ? "No recent event matches. " : "No event matches. ";
     const kept = !more && +kept_since_wall_ms ? `The retained history begins at ${time(kept_since_wall_ms)}.` : "";
     const why = none && !more ? await hints(this.filter) : [];
@@ -160,21 +167,22 @@ class Timeline {
   }
 
   async newer() {
-    const { items, more, revision } = await this.page({ after_revision: this.revision });
+    const { groups, more, revision } = await this.page({ after_revision: this.revision, page_size: EVENTS_MAX });
     if (more) return this.skip();
-    this.list.prepend(...items.reverse());
     if (BigInt(revision) > BigInt(this.revision)) this.revision = revision;
-    if (items.length > 0) say(this.note, "");
-    if (this.list.children.length <= EVENTS_MAX) return;
-    fill(this.list, [...this.list.children].slice(0, EVENTS_MAX));
-    this.cursor = { after_revision: this.list.lastChild.dataset.revision };
+    if (groups.length === 0) return;
+    say(this.note, "");
+    const all = [...groups.reverse(), ...this.groups];
+    this.show(all.slice(0, this.groupsMax));
+    if (all.length <= this.groupsMax) return;
+    this.cursor = { after_revision: this.groups.at(-1).revision };
     this.more.hidden = false;
   }
 
   // Begins again at the newest, so that the list never has a gap.
   async skip() {
-    const { items, more, next_page_token, revision } = await this.page({ newest_first: true });
-    fill(this.list, items);
+    const { groups, more, next_page_token, revision } = await this.page({ newest_first: true });
+    this.show(groups);
     Object.assign(this, { revision, cursor: { page_token: next_page_token } }).more.hidden = !more;
     say(
       this.note,
@@ -184,10 +192,10 @@ class Timeline {
 }
 
 export function timeline(filter, title = "Timeline") {
-  const { tail, bookkeeping, refusal, list, note, more } = new Timeline(filter);
+  const { pause, bookkeeping, watcher, gaps, list, note, more } = new Timeline(withAddressesOfWords(filter));
   const { node, claim, vswitch, from_wall_ms, until_wall_ms } = filter;
   const holdings =
     (node || claim || vswitch) &&
     holdingsLink({ node, claim, vswitch, from_wall_ms, until_wall_ms }, "Who held its addresses");
-  return section(title, h("div.row.pager", tail, bookkeeping, holdings), refusal, note, list, more);
+  return section(title, h("div.row.pager", pause, bookkeeping, holdings), watcher.refusal, gaps, note, list, more);
 }

@@ -1,27 +1,28 @@
 // Who held which address from when to when: the page, and the sections of other pages.
-import { parseRange } from "./address.js";
+import { parseRange, plainAddress } from "./address.js";
 import { read } from "./api.js";
 import { download, save } from "./csv.js";
 import {
   button,
   count,
   field,
-  fill,
   form,
   go,
   h,
   href,
   link,
-  moment,
   section,
   table,
   time,
   timeField,
+  update,
   utc,
+  valuesOf,
 } from "./dom.js";
 import { hints, sentence } from "./hints.js";
 import { compare } from "./inventory.js";
 import { addressLink, beginning, chart, holder, holderLink, workload } from "./lanes.js";
+import { live } from "./live.js";
 
 const HOLDINGS_MAX = 50_000;
 const STANDING_MAX = 200;
@@ -66,28 +67,25 @@ export function holdingsLink({ from_wall_ms: from, until_wall_ms: until, ...name
   return h("a", { href: href("holdings", { ...names, from, until }) }, text);
 }
 
-// Reads page after page until it has more than `most`, or the user has left.
+// Returns an element that shows what `render` makes of the matching holdings. It reads page after page until it has
+// more than `most`, or the user has left.
 function loaded(filter, most, render) {
-  const box = h("div", { "aria-busy": true }, h("p.muted", "Reading…"));
-  const load = async () => {
+  let isFirst = true;
+  const load = async (content) => {
     const holdings = [];
     let page = {};
     do {
+      const progress = holdings.length > 0 && ` ${count(holdings.length)} so far.`;
+      if (isFirst) update(content, h("p.muted", "Reading…", progress));
       const paging = { page_size: Math.min(most + 1, 5000), page_token: page.next_page_token };
       page = await read("Usage/ListHoldings", { ...filter, ...paging, with_nodes: Boolean(filter.address) });
       holdings.push(...page.holdings);
-      fill(box, h("p.muted", `Reading… ${count(holdings.length)} so far.`));
-    } while (page.next_page_token && holdings.length <= most && box.isConnected);
+    } while (page.next_page_token && holdings.length <= most && content.isConnected);
     holdings.sort((one, other) => one.from_wall_ms - other.from_wall_ms);
     return render({ ...page, holdings, isCut: Boolean(page.next_page_token) });
   };
-  load()
-    .catch((error) => h("p.bad", { role: "alert" }, error.message))
-    .then((content) => {
-      fill(box, content);
-      box.ariaBusy = null;
-    });
-  return box;
+  const loadOrStopProgress = (content) => load(content).finally(() => (isFirst = false));
+  return live(loadOrStopProgress, { isCostly: true });
 }
 
 // As in `berthctl holdings -o json`.
@@ -98,7 +96,7 @@ function item({ from_wall_ms, until_wall_ms, end_revision, earliest_from_wall_ms
   return { ...fields, ...times, end_revision: +end_revision || null };
 }
 
-function exportButtons(filter, { holdings }, leftOut) {
+function exportButtons(filter, { holdings, gaps, revision, kept_since_wall_ms }, leftOut) {
   const name = leftOut.length > 0 ? "holdings-incomplete" : "holdings";
   const csv = () => {
     const items = holdings.map((one) => ({ ...item(one), holder: holder(one) }));
@@ -106,7 +104,15 @@ function exportButtons(filter, { holdings }, leftOut) {
     download(`${name}.csv`, [EXPORTED.map((column) => column.toUpperCase()), ...rows]);
   };
   const json = () => {
-    const answer = { items: holdings.map(item), since: utc(filter.from_wall_ms), until: utc(filter.until_wall_ms) };
+    const period = ({ from_wall_ms, until_wall_ms }) => ({ from: utc(from_wall_ms), until: utc(until_wall_ms) });
+    const answer = {
+      items: holdings.map(item),
+      since: utc(filter.from_wall_ms),
+      until: utc(filter.until_wall_ms),
+      kept_since: utc(kept_since_wall_ms),
+      gaps: gaps.map((gap) => ({ ...period(gap), cause: gap.cause, message: gap.message })),
+      revision: +revision,
+    };
     if (leftOut.length > 0) answer.left_out = leftOut;
     save(`${name}.json`, new Blob([JSON.stringify(answer, null, 2)], { type: "application/json" }));
   };
@@ -127,39 +133,47 @@ function periodOf(filter, holdings) {
   return { from, until: Math.max(from + 1000, Math.min(+filter.until_wall_ms || now, now)) };
 }
 
-// The chart and the table show some lanes at a time. The export has all.
-function view(filter, answer, by) {
+// The chart and the table show some lanes at a time. The export has all. `position.page` is the number of the shown
+// page, which outlasts a refresh.
+function view(filter, answer, by, position) {
   const { holdings, gaps, isCut } = answer;
   const leftOut = gaps.map((gap) => gap.message);
   if (isCut) leftOut.push("more holdings match than the console reads; narrow the question, or use berthctl holdings");
   const lanes = lanesOf(holdings, by);
   const period = periodOf(filter, holdings);
-  const content = h("div");
-  const status = h("span", { role: "status" });
-  const previous = button("Previous", () => turn(-LANES));
-  const next = button("Next", () => turn(LANES));
-  let start = 0;
-  function turn(step) {
-    start += step;
-    const shown = lanes.slice(start, start + LANES);
-    const rows = shown.flat();
-    const more = rows.length > ROWS_MAX && h("p.warn", `The table ends after ${ROWS_MAX} rows. The export has all.`);
-    fill(content, chart(shown, { period, gaps, by }), table(COLUMNS, rows.slice(0, ROWS_MAX)), more);
-    previous.disabled = start === 0;
-    next.disabled = start + LANES >= lanes.length;
-    const range = `${count(start + 1)} to ${count(start + shown.length)} of ${count(lanes.length)}`;
-    fill(status, `${LANES_BY[by].plural} ${range}`);
-  }
-  turn(0);
+  const lastPage = Math.ceil(lanes.length / LANES) - 1;
+  const page = Math.min(position.page, lastPage);
+  const shown = lanes.slice(page * LANES, (page + 1) * LANES);
+  const rows = shown.flat();
+  const turner = (text, step, disabled) => {
+    const onclick = ({ target }) => {
+      position.page = page + step;
+      update(target.closest(".holdings"), [...view(filter, answer, by, position).childNodes]);
+    };
+    return h("button", { type: "button", disabled, onclick }, text);
+  };
+  const range = `${count(page * LANES + 1)} to ${count(page * LANES + shown.length)} of ${count(lanes.length)}`;
+  const pager = lastPage > 0 && [
+    turner("Previous", -1, page === 0),
+    turner("Next", 1, page === lastPage),
+    h("span", { role: "status" }, `${LANES_BY[by].plural} ${range}`),
+  ];
   const total = h("b", `${count(holdings.length)} ${holdings.length === 1 ? "holding" : "holdings"}`);
-  const pager = lanes.length > LANES && [previous, next, status];
-  const controls = h("div.row.pager", total, exportButtons(filter, answer, leftOut), pager);
-  return [warnings(leftOut.map(sentence)), controls, content];
+  return h(
+    "div.holdings",
+    warnings(leftOut.map(sentence)),
+    h("div.row.pager", total, exportButtons(filter, answer, leftOut), pager),
+    chart(shown, { period, gaps, by }),
+    table(COLUMNS, rows.slice(0, ROWS_MAX)),
+    rows.length > ROWS_MAX && h("p.warn", `The table ends after ${ROWS_MAX} rows. The export has all.`),
+  );
 }
 
 export function holdingsPage({ from, until, lanes, ...query }) {
   const names = Object.fromEntries(Object.keys(FILTERS).map((name) => [name, query[name]?.trim()]));
-  const filter = { ...names, from_wall_ms: from, until_wall_ms: until };
+  const position = { page: 0 };
+  const address = names.address && plainAddress(names.address);
+  const filter = { ...names, address, from_wall_ms: from, until_wall_ms: until };
   // A workload's pods take ever new addresses, so a page of their lanes would show only a part of its time.
   const by = LANES_BY[lanes] ? lanes : names.workload ? "workload" : "address";
   const choices = [
@@ -168,7 +182,7 @@ export function holdingsPage({ from, until, lanes, ...query }) {
   ];
   const span = ([text, ms]) =>
     button(text, ({ target }) =>
-      go("holdings", { ...Object.fromEntries(new FormData(target.form)), from: Date.now() - ms, until: "" }),
+      go("holdings", { ...valuesOf(target.form), from: Date.now() - ms, until: "" }),
     );
   const fields = [
     Object.entries(FILTERS).map(([name, [label, placeholder]]) =>
@@ -178,12 +192,10 @@ export function holdingsPage({ from, until, lanes, ...query }) {
     timeField("Until", "until", until),
     h("label", "One lane per", h("select", { name: "lanes" }, choices)),
   ];
-  const question = form(fields, "Show", (said) =>
-    go("holdings", { ...said, from: moment(said.from), until: moment(said.until) }),
-  );
+  const question = form(fields, "Show", (said) => go("holdings", said));
   question.lastChild.before(...Object.entries(SPANS).map(span));
   const render = async (answer) => {
-    if (answer.holdings.length > 0) return view(filter, answer, by);
+    if (answer.holdings.length > 0) return view(filter, answer, by, position);
     const gaps = answer.gaps.map((gap) => sentence(gap.message));
     return [h("p.muted", "No holding matches."), warnings([...gaps, ...(await hints(filter))])];
   };
@@ -196,9 +208,10 @@ export function holdingsPage({ from, until, lanes, ...query }) {
 
 // For the page of one address or pod.
 export function holdingsOf(filter, title) {
+  const position = { page: 0 };
   const render = (answer) =>
     answer.holdings.length > 0
-      ? [view(filter, answer, "address"), holdingsLink(filter, "Choose a period")]
+      ? [view(filter, answer, "address", position), holdingsLink(filter, "Choose a period")]
       : h("p.muted", "The retained history has none.");
   return section(title, loaded(filter, HOLDINGS_MAX, render));
 }

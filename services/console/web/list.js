@@ -1,9 +1,9 @@
 // A table that can be sorted, filtered and exported. It holds all rows, so none of that sees only a page.
 import { parseRange, typedRange } from "./address.js";
-import { repeat } from "./api.js";
 import { download } from "./csv.js";
-import { button, count, field, fill, h, problem, say, tableRow } from "./dom.js";
+import { button, count, field, h, problem, say, tableRow, update } from "./dom.js";
 import { compare } from "./inventory.js";
+import { Watcher } from "./live.js";
 import { remember, settings } from "./query.js";
 
 const { compare: byName } = new Intl.Collator("en", { numeric: true });
@@ -102,7 +102,9 @@ export class List {
       element.ariaSort = key !== this.key ? null : this.direction > 0 ? "ascending" : "descending";
     this.export.disabled = rows.length === 0;
     say(this.export, `Export ${count(rows.length)} ${rows.length === 1 ? "row" : "rows"} as CSV`);
-    this.turn(start < rows.length ? start : 0);
+    // If a refresh has removed the rows of the shown page, the last page is shown.
+    const { pageSize } = this.options;
+    this.turn(Math.min(start, Math.max(0, Math.ceil(rows.length / pageSize) - 1) * pageSize));
     this.options.onSelect?.(rows);
   }
 
@@ -112,8 +114,7 @@ export class List {
     const matching = this.rows.length;
     const page = this.rows.slice(start, start + this.options.pageSize);
     const lines = page.map((row) => tableRow(this.cells, row));
-    const next = h("tbody", lines);
-    if (!next.isEqualNode(this.body)) fill(this.body, [...next.childNodes]);
+    update(this.body, lines);
     this.previous.disabled = start === 0;
     this.next.disabled = start + page.length >= matching;
     const shown = `Rows ${count(start + 1)} to ${count(start + page.length)} of ${count(matching)}`;
@@ -133,21 +134,13 @@ export class List {
     download(`${name.filter(Boolean).join("-")}.csv`, [keys.map((key) => key.toUpperCase()), ...lines, ...warning]);
   }
 
-  // Returns the element, which `load` keeps up to date with `{ rows, missing }`. While the server is away, the last rows stay.
-  live(load, everyMs = 10_000) {
-    this.element.ariaBusy = true;
-    repeat(this.element, everyMs, async () => {
-      // New rows would take the focus from somebody who is tabbing through the old ones.
-      if (this.body.querySelector(":focus-visible")) return;
-      try {
-        const { rows, missing } = await load();
-        this.setRows(rows, missing);
-        say(this.refusal, "");
-      } catch (error) {
-        say(this.refusal, error.message);
-      }
-      this.element.ariaBusy = null;
-    });
+  // Returns the element, which `load` keeps up to date with `{ rows, missing }`.
+  live(load, options) {
+    const show = async () => {
+      const { rows, missing } = await load();
+      this.setRows(rows, missing);
+    };
+    this.element.prepend(new Watcher(this.element, show, options).refusal);
     return this.element;
   }
 }

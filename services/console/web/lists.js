@@ -1,9 +1,10 @@
 // The pages that are one table.
-import { call, read, readFindings, readLeader } from "./api.js";
-import { count, facts, h, link, live, paged, section, table, time, utc } from "./dom.js";
+import { call, read, readFindings } from "./api.js";
+import { count, facts, h, link, section, table, time, utc } from "./dom.js";
 import { timeline } from "./history.js";
 import { everyPage } from "./inventory.js";
 import { List, rangesOf } from "./list.js";
+import { live, paged } from "./live.js";
 import { refusals } from "./refusals.js";
 import { claimEnd } from "./things.js";
 
@@ -11,14 +12,14 @@ const WEEK_MS = 604_800_000;
 
 export function search({ text = "" }) {
   const found = live(async () => {
-    const { matches, more } = await readLeader("Usage/ListMatches", { text });
+    const { matches, more } = await read("Usage/ListMatches", { text });
     const columns = { Kind: (one) => one.kind, Name: (one) => link(one.kind, one.name), Details: (one) => one.detail };
     return [
       table(columns, matches, "No current pod, address, node, claim or subnet matches."),
       more && h("p.warn", "Only the first matches are shown. Type more of the name to narrow the search."),
     ];
-  }, 60_000);
-  return [`Search: ${text}`, section("Now", found), timeline({ words: text }, "Events with these words")];
+  }, { isCostly: true });
+  return [`Search: ${text}`, section("Now", found), timeline({ words: text }, "Events")];
 }
 
 function subject({ kind, cluster, namespace, name }) {
@@ -117,7 +118,7 @@ export function claims() {
   };
   const row = (one) => withAddresses({ ...one, ends: one.ends_in_ms && utc(Date.now() + +one.ends_in_ms) });
   const load = async () => ({ rows: (await everyPage(read, "Admin/ListClaims", {}, "claims")).map(row) });
-  return ["Claims", expiring(), section("All claims", new List(options).live(load))];
+  return ["Claims", expiring(), section("All claims", new List(options).live(load, { isCostly: true }))];
 }
 
 // Only the leader hears the agents, so a follower calls no node healthy.
@@ -132,7 +133,7 @@ function health(findings = [], session, isKnown) {
 
 async function nodeRows() {
   const [all, sessions, { warnings, complete, reports_pending }] = await Promise.all([
-    everyPage(readLeader, "Admin/ListNodes", {}, "nodes"),
+    everyPage(read, "Admin/ListNodes", {}, "nodes"),
     everyPage(read, "Admin/ListSessions", {}, "sessions"),
     readFindings(),
   ]);
@@ -149,14 +150,13 @@ async function nodeRows() {
 export function nodes() {
   const exported = ["name", "addresses", "health", "zone", "pool", "pods", "idle"];
   const options = { fileName: "nodes", columns: NODES, exported, none: "No node is registered." };
-  return ["Nodes", section("", new List(options).live(nodeRows))];
+  return ["Nodes", section("", new List(options).live(nodeRows, { isCostly: true }))];
 }
 
 async function members() {
-  const [status, { members, leader_id }] = await Promise.all([
-    call("Admin/ClusterStatus"),
-    readLeader("Admin/ListMembers"),
-  ]);
+  // `berthctl console` sends ClusterStatus to the server that answered last, so the leader is asked first.
+  const { members, leader_id } = await read("Admin/ListMembers");
+  const status = await call("Admin/ClusterStatus");
   // Only the leader knows how far the others are.
   const isKnown = members.some((one) => +one.matched_index);
   const state = (one) =>
@@ -179,4 +179,4 @@ async function members() {
   return [section("Members", table(columns, members)), section("", about)];
 }
 
-export const cluster = () => ["Cluster", live(members, 2000)];
+export const cluster = () => ["Cluster", live(members, { everyMs: 2000 })];

@@ -1,6 +1,7 @@
 // What hosts outside the cluster see of a pod, an address or a subnet.
-import { read, readLeader } from "./api.js";
-import { facts, h, live, section } from "./dom.js";
+import { read } from "./api.js";
+import { facts, h, section } from "./dom.js";
+import { live } from "./live.js";
 
 const outsideSection = (render) => section("Outside the cluster", live(render));
 
@@ -23,7 +24,7 @@ export const outsideOfAddress = (address) =>
     const { allocation } = await read("Admin/WhoHas", { address });
     if (!allocation?.pod.name) return h("p.muted", "No pod has this address.");
     const [{ cluster }, { namespace, name }] = [allocation.attachment, allocation.pod];
-    const { outside } = await readLeader("Admin/ExplainPod", { cluster, namespace, pod: name });
+    const { outside } = await read("Admin/ExplainPod", { cluster, namespace, pod: name });
     const own = outside.filter((sentence) => mentions(sentence, address));
     return sentences(own, "This server cannot tell.");
   });

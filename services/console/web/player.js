@@ -1,6 +1,8 @@
 // The time slider. One request is under way at a time, and the next asks for wherever the slider is by then.
-import { pause, read, repeat } from "./api.js";
-import { button, form, h, moment, problem, say, time, timeField } from "./dom.js";
+import { pause, read } from "./api.js";
+import { button, form, h, problem, say, time, timeField } from "./dom.js";
+import { Watcher } from "./live.js";
+import { remember, settings } from "./query.js";
 
 const STEPS = 1000;
 const REPLAY_MS = 20_000;
@@ -16,8 +18,8 @@ export class Player {
   });
   span = h(
     "select",
-    { onchange: () => this.place() },
-    Object.keys(SPANS).map((name) => h("option", name)),
+    { onchange: () => this.chooseSpan() },
+    Object.keys(SPANS).map((name) => h("option", { selected: name === settings().covers }, name)),
   );
   play = button("Replay", () => (this.replaying ? this.stop() : this.replay()));
   shown = h("b", "Now");
@@ -27,7 +29,7 @@ export class Player {
   // `first` is the present's map. `show` gets each map and its moment; none means now.
   constructor(first, at, show) {
     Object.assign(this, { map: first, show });
-    const jump = form(timeField("Go to", "at", at), "Show", (said) => this.jump(moment(said.at)));
+    const jump = form(timeField("Go to", "at", at), "Show", (said) => this.jump(said.at));
     const buttons = h(
       "div.row",
       this.play,
@@ -37,7 +39,19 @@ export class Player {
     this.element = h("div", h("p", "Showing: ", this.shown), this.slider, this.ends, buttons, jump, this.refusal);
     show(first);
     this.jump(at);
-    repeat(this.element, 2000, () => this.at || this.seek());
+    new Watcher(this.element, () => this.followPresent(), { everyMs: 2000 });
+  }
+
+  // Reads the map again, unless it shows the past.
+  async followPresent() {
+    if (this.shownAt) return;
+    await this.want(this.at);
+    if (this.error) throw this.error;
+  }
+
+  chooseSpan() {
+    remember({ covers: this.span.selectedIndex > 0 ? this.span.value : undefined });
+    this.place();
   }
 
   // Lays the slider's span around the moment.
@@ -61,6 +75,7 @@ export class Player {
 
   seek(at) {
     this.stop();
+    this.refusedMoment = "";
     return this.want(at);
   }
 
@@ -73,15 +88,29 @@ export class Player {
   async load() {
     for (let done = false; !done;) {
       const at = this.at;
-      const error = await this.frame(at).catch((error) => error);
-      say(this.refusal, error?.message ?? "");
-      if (error?.passes) await pause(200);
-      done = !this.element.isConnected || (at === this.at && !error?.passes);
+      this.error = await this.frame(at).catch((error) => error);
+      const passes = this.error?.passes;
+      if (this.error && !passes && at && at === this.at) this.returnToShown();
+      say(this.refusal, this.error?.message ?? this.refusedMoment);
+      if (passes) await pause(200);
+      done = !this.element.isConnected || (at === this.at && !passes);
     }
   }
 
+  // Handles a moment that has no map. The controls return to the shown map, so a map of the present goes on refreshing.
+  returnToShown() {
+    this.refusedMoment = this.error.message;
+    this.stop();
+    this.want(this.shownAt);
+    this.place();
+  }
+
   async frame(at) {
-    this.map = await read("Usage/GetAddressMap", { vswitch: this.map.vswitch, cidr: this.map.cidr, at_wall_ms: at });
+    const map = await read("Usage/GetAddressMap", { vswitch: this.map.vswitch, cidr: this.map.cidr, at_wall_ms: at });
+    // The server answers for the next minute with the present state, in case the caller's clock is ahead.
+    if (at > +map.now_wall_ms) throw new Error("That time is in the future; choose an earlier time");
+    this.map = map;
+    this.shownAt = at;
     say(this.shown, time(at) || "Now");
     if (!this.at) this.place();
     this.show(this.map, at);

@@ -1,6 +1,7 @@
 // Pods that were refused an address.
-import { readLeader } from "./api.js";
-import { count, h, link, live, section, table, time } from "./dom.js";
+import { read } from "./api.js";
+import { count, h, link, section, table, time } from "./dom.js";
+import { live } from "./live.js";
 
 const ROWS_MAX = 50;
 
@@ -13,9 +14,10 @@ const COLUMNS = {
   Last: (one) => [time(one.last_wall_ms), h("small", `first ${time(one.first_wall_ms)}`)],
 };
 
-export function refusals(title, filter = {}) {
+export function refusals(title, { cluster, ...filter } = {}) {
   const list = live(async () => {
-    const { pods, dropped_until_wall_ms } = await readLeader("Usage/ListRefusedPods", filter);
+    const { pods: all, dropped_until_wall_ms } = await read("Usage/ListRefusedPods", filter);
+    const pods = all.filter((refused) => !cluster || refused.cluster === cluster);
     return [
       table(COLUMNS, pods.slice(0, ROWS_MAX), "None."),
       h(

@@ -1,35 +1,20 @@
-// One subnet: its map, addresses, free blocks, forecast, largest users, reservations and tags.
+// One subnet: its map, addresses, free blocks, forecast and largest users.
 import { around, parseCidr } from "./address.js";
 import { AddressList } from "./addresses.js";
-import { call, pause, read, repeat, session } from "./api.js";
+import { pause, read } from "./api.js";
 import { Colouring } from "./colouring.js";
-import {
-  count,
-  field,
-  fill,
-  form,
-  go,
-  h,
-  href,
-  live,
-  moment,
-  problem,
-  say,
-  section,
-  table,
-  tags,
-  time,
-  timeField,
-} from "./dom.js";
+import { count, form, go, h, href, say, section, table, update } from "./dom.js";
 import { forecast } from "./forecast.js";
 import { timeline } from "./history.js";
 import { describeBlock, inventory } from "./inventory.js";
+import { holder } from "./lanes.js";
+import { live, Watcher } from "./live.js";
 import { AddressMap } from "./map.js";
 import { outsideOfSubnet } from "./outside.js";
 import { Player } from "./player.js";
-import { remember } from "./query.js";
+import { remember, settings } from "./query.js";
+import { reservations, tagging } from "./settings.js";
 
-const change = { reason: "in the console" };
 const MAP_BITS = 16;
 const LARGEST = 10;
 const COLOURINGS = { "": "State", namespace: "Namespace", node: "Node" };
@@ -38,7 +23,7 @@ export async function subnet({ name, cidr, at, by }) {
   const first = await read("Usage/GetAddressMap", { vswitch: name, cidr });
   const { vswitch } = first;
   const isIpv6 = first.subnet.includes(":");
-  const settings = await read("Admin/GetVSwitch", { name: vswitch });
+  const row = await read("Admin/GetVSwitch", { name: vswitch });
   const isZoomed = first.cidr !== first.subnet && parseCidr(first.cidr).hostBits < MAP_BITS;
   const map = mapWithSlider(first, +at || undefined, Object.hasOwn(COLOURINGS, by) ? by : "");
   const list = new AddressList(`${vswitch}-${isIpv6 ? "ipv6" : "ipv4"}`, isZoomed ? first.cidr : "");
@@ -46,55 +31,48 @@ export async function subnet({ name, cidr, at, by }) {
   const loading = follow(first, list, (all) => {
     list.show(all);
     map.setRows(all.rows);
-    const next = h("div", freeBlocks(vswitch, all));
-    if (!next.isEqualNode(free)) fill(free, [...next.childNodes]);
+    update(free, freeBlocks(vswitch, all));
   });
   return [
     `${vswitch} · ${first.subnet}`,
-    settings.description && h("p", settings.description),
-    otherFamily(vswitch, isIpv6 ? settings.ipv4_cidr : settings.ipv6_cidr),
+    live(() => introduction(vswitch, isIpv6)),
     section(`Map of ${first.cidr}`, map.element),
     section("Addresses and pods", loading, list.element),
     section("Largest free blocks", free),
     forecast(vswitch, isIpv6),
     section(
-      settings.ipv4_cidr && settings.ipv6_cidr ? "Largest namespaces, IPv4 and IPv6 together" : "Largest namespaces",
-      live(() => consumers(vswitch), 60_000),
+      row.ipv4_cidr && row.ipv6_cidr ? "Largest namespaces, IPv4 and IPv6 together" : "Largest namespaces",
+      live(() => consumers(vswitch), { everyMs: 10_000, isCostly: true }),
     ),
-    settings.network_kind !== "vpc" && outsideOfSubnet(vswitch),
+    row.network_kind !== "vpc" && outsideOfSubnet(vswitch),
     reservations(vswitch),
     tagging(vswitch),
     timeline({ vswitch }, "Changes of its settings"),
   ];
 }
 
-const otherFamily = (name, cidr) =>
-  cidr && h("p", "This subnet also has ", h("a", { href: href("vswitch", { name, cidr }) }, cidr), ".");
+async function introduction(name, isIpv6) {
+  const { description, ipv4_cidr, ipv6_cidr } = await read("Admin/GetVSwitch", { name });
+  const cidr = isIpv6 ? ipv4_cidr : ipv6_cidr;
+  return [
+    description && h("p", description),
+    cidr && h("p", "This subnet also has ", h("a", { href: href("vswitch", { name, cidr }) }, cidr), "."),
+  ];
+}
 
-// Reads the inventory again after a change, but spends at most a tenth of the time on that. Returns the place for errors.
-function follow({ vswitch, subnet }, list, show) {
-  const refusal = problem();
-  let [shownRevision, restsUntil] = [null, 0];
-  // The first reading begins before the page is shown.
-  const place = location.hash;
-  let wasShown = false;
-  const isWanted = () => ((wasShown ||= refusal.isConnected) ? refusal.isConnected : place === location.hash);
-  refusal.ariaBusy = true;
-  repeat(refusal, 2000, async () => {
-    const begun = performance.now();
-    if (begun < restsUntil || list.list.body.querySelector(":focus-visible")) return;
+// Reads the inventory again whenever the ledger has changed. Returns the place for errors.
+function follow({ vswitch, subnet }, { element }, show) {
+  let shownRevision;
+  const load = async () => {
     try {
-      const { revision } = await call("Admin/ClusterStatus");
-      if (revision !== shownRevision) show(await inventory(vswitch, subnet, isWanted));
+      const { revision } = await read("Admin/ListMembers");
+      if (revision !== shownRevision) show(await inventory(vswitch, subnet, () => element.isConnected));
       shownRevision = revision;
-      restsUntil = begun + 10 * (performance.now() - begun);
-      say(refusal, "");
     } catch (error) {
-      say(refusal, `The list ${shownRevision ? "is out of date" : "cannot be read"}: ${error.message}`);
+      throw Object.assign(error, { message: `The list cannot be read: ${error.message}` });
     }
-    refusal.ariaBusy = null;
-  });
-  return refusal;
+  };
+  return new Watcher(element, load, { everyMs: 2000, isCostly: true }).refusal;
 }
 
 function freeBlocks(name, { free, missing }) {
@@ -117,7 +95,7 @@ function mapWithSlider(first, start, by) {
     { role: "status" },
     "Point at the map, or use the arrow keys on it. Click or press Enter to look closer.",
   );
-  const zoom = (cidr) => go("vswitch", { name: first.vswitch, cidr, at, by });
+  const zoom = (cidr) => go("vswitch", { name: first.vswitch, cidr, at, by, covers: settings().covers });
   const map = new AddressMap({
     point: (cell) => describe(pointed, cell, at),
     open: ({ cidr, address }) => (cidr ? zoom(cidr) : go("address", { name: address, at })),
@@ -177,9 +155,11 @@ async function describe(element, cell, at_wall_ms) {
   if (!element.textContent.startsWith(`${text} to `)) say(element, text);
   await pause(100);
   if (element.cell !== cell || cell.summary !== "bound") return;
-  const { allocation } = await read("Admin/WhoHas", { address: cell.address, at_wall_ms }).catch(() => ({}));
-  if (element.cell === cell && allocation)
-    say(element, `${text} to ${allocation.pod.namespace}/${allocation.pod.name} on ${allocation.node}`);
+  const answer = await read("Admin/WhoHas", { address: cell.address, at_wall_ms }).catch(() => ({}));
+  if (element.cell !== cell || !answer.allocation) return;
+  const { pod, node } = answer.allocation;
+  const others = answer.possible_holders.map((holding) => `, or possibly to ${holder(holding)}`);
+  say(element, `${text} to ${pod.namespace}/${pod.name} on ${node}${others.join("")}`);
 }
 
 async function consumers(vswitch) {
@@ -194,44 +174,4 @@ async function consumers(vswitch) {
     table(columns, consumers.slice(0, LARGEST), "No pod has an address here."),
     consumers.length > LARGEST && h("small", `These are the ${LARGEST} largest. The list of addresses has all.`),
   ];
-}
-
-function reservations(name) {
-  const columns = {
-    Range: (one) => one.range,
-    Owner: (one) => one.owner,
-    Comment: (one) => one.comment,
-    Ends: (one) => time(one.until_wall_ms) || "never",
-  };
-  const end = (range) =>
-    confirm(`End the reservation of ${range}? Pods can then get these addresses.`) &&
-    call("Usage/Unreserve", { change, range }).then(list.refresh);
-  if (session.may_change) columns.Action = ({ range }) => form([], "End", () => end(range));
-  const list = live(async () =>
-    table(columns, (await read("Admin/GetVSwitch", { name })).reservations, "Nothing is reserved."),
-  );
-  const fields = [
-    field("Address, range or CIDR", "range", { required: true }),
-    field("Owner", "owner", { required: true }),
-    field("Comment", "comment"),
-    timeField("Ends", "until"),
-  ];
-  const reserve = ({ until, ...said }) =>
-    call("Usage/Reserve", { change, ...said, until_wall_ms: moment(until) }).then(list.refresh);
-  return section("Reservations", h("div.long", list), session.may_change && form(fields, "Reserve", reserve));
-}
-
-function tagging(vswitch) {
-  const list = live(async () => tags((await read("Admin/GetVSwitch", { name: vswitch })).tags));
-  const fields = [field("Key", "key", { required: true }), field("Value (empty removes it)", "value")];
-  const tag = ({ key, value }) =>
-    call("Usage/SetTags", { change, vswitch, ...(value ? { set: { [key]: value } } : { remove: [key] }) }).then(
-      list.refresh,
-    );
-  return section(
-    "Tags",
-    list,
-    h("small", "The tag warn-at says how full the subnet may get before a warning: warn-at=80 means 80 %."),
-    session.may_change && form(fields, "Set tag", tag),
-  );
 }

@@ -1,9 +1,10 @@
 // The first page: all subnets, fullest first.
 import { read, readFindings, session } from "./api.js";
-import { count, h, href, live, section, tags } from "./dom.js";
+import { count, h, href, section, tags } from "./dom.js";
 import { bar, part, runsOut } from "./forecast.js";
 import { everyPage } from "./inventory.js";
 import { List, rangesOf } from "./list.js";
+import { live } from "./live.js";
 
 const COLUMNS = {
   Subnet: [
@@ -47,7 +48,7 @@ export function subnets() {
     text: ({ name, cidr, zone, tags }) => [name, cidr, zone, tags].join(" "),
     none: `There is no subnet yet. ${creator} one with: berthctl vswitch create NAME --zone ZONE --cidr CIDR`,
   };
-  return ["Subnets", live(warnings, 15_000), section("", new List(options).live(rows, 3000))];
+  return ["Subnets", live(warnings, { everyMs: 15_000 }), section("", new List(options).live(rows, { everyMs: 3000 }))];
 }
 
 async function warnings() {

@@ -1,6 +1,6 @@
 // The pages of one address, pod, node, claim or ENI: what is true now, and its timeline.
 import { around, parseCidr } from "./address.js";
-import { read, readLeader } from "./api.js";
+import { read } from "./api.js";
 import { callers, narrowing } from "./callers.js";
 import { recentDenials } from "./denials.js";
 import {
@@ -11,9 +11,6 @@ import {
   href,
   link,
   links,
-  live,
-  moment,
-  paged,
   podLink,
   section,
   stateName,
@@ -22,26 +19,28 @@ import {
   time,
   timeField,
 } from "./dom.js";
+import { sentence } from "./hints.js";
 import { timeline } from "./history.js";
 import { holdingsOf } from "./holdings.js";
 import { holderLink } from "./lanes.js";
+import { live, paged } from "./live.js";
 import { outsideOfAddress, outsideOfPod } from "./outside.js";
 import { refusals } from "./refusals.js";
 
 const MARKS = { good: "✓ ", warn: "Waits: ", muted: "Then: " };
 
 export async function address({ name, at, peer, port }) {
-  const first = await readLeader("Admin/WhoHas", { address: name, at_wall_ms: at });
+  const first = await read("Admin/WhoHas", { address: name, at_wall_ms: at });
   const { address } = first;
   const question = { address, at, peer, port };
   const ask = form(timeField("Who had it at", "at", at), "Ask", (said) =>
-    go("address", { name: address, at: moment(said.at), peer, port }),
+    go("address", { name: address, at: said.at, peer, port }),
   );
   return [
     address,
     section(
       at ? `At ${time(at)}` : "Now",
-      live(() => (first.callers ? behindNode(question) : holder(address, at))),
+      live(() => whoHas(question)),
       ask,
       first.callers && narrowing(question),
     ),
@@ -51,22 +50,30 @@ export async function address({ name, at, peer, port }) {
   ];
 }
 
-// Only the leader knows the addresses that Kubernetes reports.
-async function behindNode(question) {
-  const answer = await readLeader("Admin/WhoHas", { address: question.address, at_wall_ms: question.at });
-  return answer.callers ? callers(question, answer.callers, answer.claim) : holder(question.address, question.at);
+async function whoHas(question) {
+  const answer = await read("Admin/WhoHas", { address: question.address, at_wall_ms: question.at });
+  const possible = answer.possible_holders.map((holding) => h("div", holderLink(holding)));
+  return [
+    answer.clock_gaps.map((gap) => h("p.warn", sentence(gap.message))),
+    answer.callers ? await callers(question, answer.callers, answer.claim) : holder(question, answer, possible),
+    (answer.callers || !answer.vswitch) && facts({ "Or possibly": possible }),
+  ];
 }
 
-async function holder(address, at) {
-  const answer = await read("Admin/WhoHas", { address, at_wall_ms: at });
+// `possible` names the other pods and claims that may have had the address, because a server's clock was wrong.
+function holder({ address, at }, answer, possible) {
   const { vswitch, state, allocation, claim, host, reservation, since_wall_ms } = answer;
   const described = (element, text) => (text ? [element, h("small", text)] : element);
   const subnet = vswitch && href("vswitch", { name: vswitch, cidr: around(parseCidr(address), 0, 8), at });
+  const other = answer.other_network;
+  if (other)
+    return facts({ Pod: described(holderLink(other), "from another network plugin"), Node: link("node", other.node) });
   if (!vswitch) return h("p", `${address} ${at ? "was" : "is"} outside every subnet.`);
   return facts({
     State: [swatch(stateName(state)), stateName(state)],
     "Reserved for": reservation && [reservation.owner, h("small", reservation.comment)],
     Pod: allocation && podLink(allocation),
+    "Or possibly": possible,
     "Last held by": answer.last_holding && holderLink(answer.last_holding),
     Node: link("node", allocation?.node),
     ENI: link("eni", allocation?.eni),
@@ -79,7 +86,7 @@ async function holder(address, at) {
 
 export function pod({ name = "" }) {
   const [pod, namespace = "default", cluster = "default"] = name.split("/").reverse();
-  const explain = () => readLeader("Admin/ExplainPod", { cluster, namespace, pod });
+  const explain = () => read("Admin/ExplainPod", { cluster, namespace, pod });
   const explained = live(async () => {
     const answer = await explain();
     const step = ([level, title, ...text]) => h(`li.${level}`, h("b", MARKS[level], title), h("div", text));
@@ -101,9 +108,9 @@ export function pod({ name = "" }) {
       live(async () => policies(await explain())),
     ),
     section("Denied connections", recentDenials({ namespace, pod })),
-    refusals("Refusals", { namespace, pod }),
+    refusals("Refusals", { cluster, namespace, pod }),
     holdingsOf({ cluster, pod: `${namespace}/${pod}` }, "Addresses that it has had"),
-    timeline({ pod: `${namespace}/${pod}` }),
+    timeline({ cluster, pod: `${namespace}/${pod}` }),
   ];
 }
 
@@ -139,7 +146,7 @@ function steps({ allocations, claim, waits_for }) {
 
 export function node({ name }) {
   const now = live(async () => {
-    const one = await readLeader("Admin/GetNode", { name });
+    const one = await read("Admin/GetNode", { name });
     const pods = one.pod_capacity ? `${one.allocations} of ${one.pod_capacity}` : one.allocations;
     return facts({
       Addresses: links("address", one.addresses),
@@ -186,7 +193,7 @@ export const claimEnd = ({ ends_in_ms }) => ends_in_ms && time(Date.now() + +end
 
 export function claim({ name }) {
   const now = live(async () => {
-    const one = await readLeader("Admin/GetClaim", { name });
+    const one = await read("Admin/GetClaim", { name });
     return facts({
       State: one.state,
       Description: one.description,
