@@ -218,6 +218,10 @@ fn changes_need_a_sign_in() {
         .expect("a token");
     let token = format!("authorization: Bearer {token}");
     assert_eq!(delete(address, &[JSON]), 401);
+    // Another user of this machine can reach the port, but can neither read nor get the token.
+    for path in ["/api/session", "/api/berth.v1.Admin/ListNodes"] {
+        assert_eq!(get(address, path).0, 401, "{path}");
+    }
     assert_eq!(delete(address, &[JSON, &format!("{token}x")]), 401);
     assert_eq!(delete(address, &["content-type: text/plain", &token]), 400);
     assert_eq!(

@@ -13,6 +13,7 @@ mod map;
 mod outside;
 mod pages;
 mod policies;
+mod requests;
 mod reservations;
 mod roles;
 mod spreadsheets;

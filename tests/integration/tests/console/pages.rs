@@ -1,23 +1,19 @@
 //! The console in Chromium, on three replicas with ten days of history. `browser/pages.js` uses it.
 
 use crate::clock::Clock;
+use crate::requests;
 use crate::world::*;
 use berth_testkit::certificates::Authority;
 use berth_testkit::process::Setup;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Once;
 
 const BROWSER: &str = "tests/console/browser";
 const SCREENSHOTS: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/console");
 const MARKUP: &str = "<img␣src=x␣onerror=alert(1)>";
 
 fn script(name: &str) -> Command {
-    static INSTALL: Once = Once::new();
-    INSTALL.call_once(|| {
-        let arguments = ["ci", "--no-audit", "--ignore-scripts"];
-        printed(Command::new("npm").args(arguments).current_dir(BROWSER));
-    });
+    printed(&mut Command::new(format!("{BROWSER}/install.sh")));
     let mut node = Command::new("node");
     node.arg(name).current_dir(BROWSER);
     node
@@ -63,7 +59,8 @@ fn check_forecast(world: &World) {
 }
 
 /// Promise: the forecast follows the history. Every page works by keyboard, passes the axe rules in both themes, shows typed
-/// markup as text, and goes on when the leader is killed.
+/// markup as text, and follows a new leader while it has the focus. So does `berthctl console` when
+/// its server is cut off. Without a leader, a banner stays in view.
 #[test]
 #[ignore = "needs Node.js, Chromium and libfaketime"]
 fn every_page_in_a_browser() {
@@ -84,18 +81,20 @@ fn every_page_in_a_browser() {
     ));
     world.add("shop/db-0");
     world.keep_asking("shop/db-0", "worker-2");
-    let (console, follower) = (
-        Running::start(&mut world.command("console --timeout 1min")),
-        (world.leader() + 1) % 3,
-    );
+    let leader = world.leader();
+    let follower = (leader + 1) % 3;
+    // The console is given only the leader, and must find the other servers by itself.
+    let endpoint = &world.cluster.endpoints()[leader];
+    let line = format!("console --timeout 1min --endpoint {endpoint}");
+    let console = Running::start(&mut world.command(&line));
     let members = world.cluster.members();
     node.args([&console.line(), SCREENSHOTS, members[follower].name()]);
     node.args(
         members
             .iter()
-            .map(|one| format!("{},{},{}", one.name(), one.http(), one.process_id())),
+            .map(|one| format!("{},{}", one.name(), one.http())),
     );
-    printed(&mut node);
+    requests::serve(&mut node, &mut world, &clock);
 }
 
 /// Promise: the console shows a pod's NetworkPolicies and the denied connections, filters them, and shows typed markup as text.
@@ -190,6 +189,7 @@ fn announcements_in_a_browser() {
 }
 
 /// Promise: the console draws a period's holdings, exports what berthctl does, and names the slip behind an empty answer.
+/// Pages give berthctl's answers and stay current, forms keep untouched values, and curl lines work.
 #[test]
 #[ignore = "needs Node.js, Chromium and libfaketime"]
 fn holdings_in_a_browser() {
@@ -206,10 +206,13 @@ fn holdings_in_a_browser() {
                 .env("TZ", "UTC"),
         )
     };
-    printed(
-        node.args([&url, SCREENSHOTS, &start_ms.to_string()])
-            .args(["csv", "json"].map(export)),
-    );
+    let clock = Clock::ahead(0);
+    let mut changing = World::with(1, clock.setup(), "10.0.3.0/24");
+    let console = Running::start(&mut changing.command("console --timeout 1min"));
+    node.args([&url, SCREENSHOTS, &start_ms.to_string()])
+        .args(["csv", "json"].map(export))
+        .arg(console.line());
+    requests::serve(&mut node, &mut changing, &clock);
 }
 
 /// Promise: a subnet's page lists, sorts, filters and exports all its addresses, also beyond one page of the API, and says when it

@@ -1,10 +1,12 @@
 // Uses the holdings' timeline. ../holdings.rs sets up the cluster.
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
+import { answerSteps } from "./answers.js";
 import { open } from "./user.js";
 
-const [url, folder, from, csv, json] = process.argv.slice(2);
-const { page, see, press, type, audit, run } = await open(folder);
+const [url, folder, from, csv, json, signedIn] = process.argv.slice(2);
+const user = await open(folder);
+const { page, see, press, type, audit, run } = user;
 
 async function exported(format) {
   const [file] = await Promise.all([page.waitForEvent("download"), press("button", `Export ${format}`)]);
@@ -23,7 +25,8 @@ async function timeline() {
 async function files() {
   const lines = (text) => text.trim().split(/\r?\n/).sort();
   assert.deepEqual(lines(await exported("CSV")), lines(csv));
-  assert.deepEqual(new Set(JSON.parse(await exported("JSON")).items), new Set(JSON.parse(json).items));
+  const unordered = ({ items, ...rest }) => ({ items: new Set(items), ...rest });
+  assert.deepEqual(unordered(JSON.parse(await exported("JSON"))), unordered(JSON.parse(json)));
 }
 
 async function slips() {
@@ -40,4 +43,4 @@ async function standing() {
   await page.locator(".holding", { hasText: "db-0" }).waitFor();
 }
 
-await run([timeline, files, slips, standing]);
+await run([timeline, files, slips, standing, ...answerSteps(user, signedIn)]);

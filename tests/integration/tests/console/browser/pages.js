@@ -1,10 +1,11 @@
 // Uses every page of the console. ../pages.rs sets up the cluster; the screenshots go to target/tmp/console.
 import assert from "node:assert/strict";
+import { ask } from "./ask.js";
 import { open } from "./user.js";
 
 const [signedIn, folder, follower, ...rest] = process.argv.slice(2);
 const members = Object.fromEntries(
-  rest.map((one) => one.split(",")).map(([name, http, pid]) => [name, { url: `http://${http}/`, pid: +pid }]),
+  rest.map((one) => one.split(",")).map(([name, http]) => [name, { url: `http://${http}/` }]),
 );
 const MARKUP = "<img src=x onerror=alert(1)>";
 const { page, see, press, type, title, findings, audit, run } = await open(folder);
@@ -145,39 +146,88 @@ async function changes() {
   await press("button", "End");
   await see("Nothing is reserved.");
   await type("Key", "stage");
-  await type("Value (empty removes it)", "live");
+  await type("Value", "live");
   await press("button", "Set tag");
   await see("stage=live");
+  const tag = page.locator("tr", { hasText: "stage=live" });
+  await tag.getByRole("button", { name: "Remove" }).press("Enter");
+  await tag.waitFor({ state: "detached" });
 }
 
-async function failover() {
-  await press("link", "Cluster");
-  const leader = await page.locator("tr", { hasText: "leads" }).locator("td").first().innerText();
-  const [own, other] = Object.keys(members).filter((name) => name !== leader);
-  await page.goto(`${members[own].url}#/history`);
+async function liveHistory() {
+  await page.goto(`${members[follower].url}#/history`);
   await press("button", "Show older");
   await page.locator(".timeline > li").nth(99).waitFor();
   await type("Words", "note-vswitch");
   await press("button", "Filter");
   await page.locator(".timeline > li").nth(99).waitFor({ state: "detached" });
-  await press("button", "Live tail");
-  process.kill(members[leader].pid, "SIGKILL");
-  const [url, token] = signedIn.split("#token=");
-  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
-  const call = { method: "POST", headers, body: '{"vswitch": "pods", "set": {"after": "failover"}}' };
-  // The outcome of a call that meets the election is unknown.
-  for (let tries = 1; !(await fetch(`${url}api/berth.v1.Usage/SetTags`, call)).ok; tries++) assert.ok(tries < 10);
-  await see("after=failover");
+  await page.locator(".timeline a").first().focus();
+  await ask("berthctl", "vswitch tag pods seen=live");
+  await see("seen=live");
+  assert.ok(await page.evaluate(() => document.activeElement.matches(".timeline > li:nth-child(2) a")));
   await audit("history");
-  await press("link", "Cluster");
-  await page.locator("tr", { hasText: leader }).getByText("silent").waitFor();
+}
+
+const leaderRow = page.locator("tr", { hasText: "leads" });
+const leaderName = () => leaderRow.locator("td").first().innerText();
+let oldLeader;
+
+async function failover() {
+  await page.goto(`${signedIn.split("#")[0]}#/cluster`);
+  oldLeader = await leaderName();
+  const survivor = Object.keys(members).find((name) => name !== oldLeader);
+  await page.setViewportSize({ width: 1280, height: 300 });
+  await page.goto(`${members[survivor].url}#/cluster`);
+  await leaderRow.waitFor();
+  await page.locator("main").press("Tab");
+  await page.evaluate(() => scrollTo(0, 100));
+  const view = () => page.evaluate(() => [document.querySelector(".scroll:focus-visible") !== null, scrollY]);
+  assert.deepEqual(await view(), [true, 100]);
+  await ask("kill", oldLeader);
+  await leaderRow.filter({ hasNotText: oldLeader }).waitFor();
+  await page.locator("tr", { hasText: oldLeader }).getByText("silent").waitFor();
+  assert.deepEqual(await view(), [true, 100]);
+  await page.setViewportSize({ width: 1280, height: 900 });
   await audit("cluster");
-  process.kill(members[other].pid, "SIGKILL");
+}
+
+// `berthctl console` last spoke to the old leader, which now answers again but is cut off from the others.
+async function cutOffServer() {
+  const status = (name) => fetch(`${members[name].url}api/berth.v1.Admin/ClusterStatus`).catch(() => ({}));
+  const survivor = Object.keys(members).find((name) => name !== oldLeader);
+  const { peer_endpoint } = (await (await status(survivor)).json()).members.find(({ name }) => name === oldLeader);
+  await ask("restart-cut-off", oldLeader, peer_endpoint);
+  await ask("berthctl", "vswitch tag pods after=failover");
+  while (!(await status(oldLeader)).ok) await page.waitForTimeout(100);
+  await page.goto(signedIn);
+  await see("after=failover");
+  await page.locator("#banner:empty").waitFor({ state: "attached" });
+  // The control: the cut-off server's own console lacks the change, and says why.
+  await page.goto(members[oldLeader].url);
   await see("reaches no leader");
-  await press("link", "Subnets");
+  await see("seen=live");
+  assert.equal(await page.getByText("after=failover").count(), 0);
+}
+
+async function withoutLeader() {
   await press("link", "pods");
   await type("Time", "500");
   await see("60 bound");
+  await page.evaluate(() => scrollTo(0, 1000));
+  const { y, height } = await page.getByText("reaches no leader").boundingBox();
+  assert.ok(y >= 0 && y + height <= 900, "the banner is in view");
+  await audit("no-leader");
+  await ask("kill", oldLeader);
+  await page.locator("#banner", { hasText: /out of date: it shows data from .* does not answer/ }).waitFor();
+  // Without a quorum, `berthctl console` shows what the last server has stored.
+  const other = Object.keys(members).find((name) => name !== oldLeader);
+  await ask("kill", other);
+  await page.goto(signedIn);
+  await see("reaches no leader");
+  await see("after=failover");
 }
 
-await run([waiting, subnets, past, zoom, things, bookkeeping, changes, failover]);
+await run([
+  ...[waiting, subnets, past, zoom, things, bookkeeping, changes, liveHistory],
+  ...[failover, cutOffServer, withoutLeader],
+]);

@@ -1,14 +1,35 @@
 // What a user does in a browser, and the checks that every page must pass. The long run saves screenshots in the folder.
 import assert from "node:assert/strict";
+import { fileURLToPath } from "node:url";
 import axe from "axe-core";
 import { launch } from "./chromium.js";
+
+// Takes the scripts and styles from the working copy instead of the server, so that a change needs no build.
+function serveSources(page) {
+  const sourceOf = (url) => new URL(`../../../../../services/console/web${new URL(url).pathname}`, import.meta.url);
+  return page.context().route(/\.(js|css)$/, (route) => {
+    route.fulfill({ path: fileURLToPath(sourceOf(route.request().url())) });
+  });
+}
 
 export async function open(folder) {
   const { browser, page } = await launch();
   const faults = [];
   page.on("pageerror", (error) => faults.push(error.stack));
-  page.on("dialog", (dialog) => (dialog.type() === "confirm" || faults.push("markup ran"), dialog.accept()));
-  page.on("request", (request) => request.url().startsWith("http://127.0.0.1:") || faults.push(request.url()));
+  // The texts of the confirmations so far. The user accepts them all.
+  const questions = [];
+  page.on("dialog", (dialog) => {
+    if (dialog.type() === "confirm") questions.push(dialog.message());
+    else faults.push("markup ran");
+    dialog.accept();
+  });
+  const origins = new Set();
+  page.on("request", (request) => {
+    const { origin } = new URL(request.url());
+    if (request.isNavigationRequest()) origins.add(origin);
+    else if (!origins.has(origin)) faults.push(request.url());
+  });
+  if (process.env.BERTH_CONSOLE_SOURCES) await serveSources(page);
   await page.addInitScript(axe.source);
 
   const see = (text) => page.getByText(text).first().waitFor();
@@ -47,5 +68,5 @@ export async function open(folder) {
     }
   }
 
-  return { page, see, press, type, title, findings, audit, run };
+  return { page, see, press, type, title, findings, audit, questions, run };
 }
