@@ -120,7 +120,23 @@ pub fn calls_keep_the_names_of_their_time() {
     });
 }
 
+/// Opens the console in Chromium, where Flows and Denials must show the calls of `start_guarded`'s
+/// pods.
+fn assert_shown_in_the_console(world: &mut World) {
+    let folder = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../integration/tests/console/browser"
+    );
+    run(&format!("{folder}/install.sh"), &[]);
+    let script = format!("{folder}/agents.js");
+    let url = format!("http://{}/", world.cluster.members()[0].http());
+    let screenshots = concat!(env!("CARGO_TARGET_TMPDIR"), "/console");
+    let arguments: [&str; 4] = [&script, &url, screenshots, &PORT.to_string()];
+    world.outside.inside(|| run("node", &arguments));
+}
+
 /// Promise: calls count once on shared ENIs, and between pods whose packets bypass their nodes. Such a pod's last call outlives it.
+/// The console shows the agents' flows and denials.
 #[test]
 fn calls_count_on_enis() {
     let mut world = World::in_vpc(&["--mode exclusive", "--mode shared", "--mode exclusive"]);
@@ -131,6 +147,7 @@ fn calls_count_on_enis() {
     assert_counted_once(&world, &web, &shared);
     assert_counted_once(&world, &shared, &web);
     assert_listed_as_denied(&world, &other, &db);
+    assert_shown_in_the_console(&mut world);
 
     talk(&web, &world.outside, (addresses(&world.outside)[0], PORT));
     world.nodes[0].stop(&web);
