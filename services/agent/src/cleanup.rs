@@ -117,9 +117,11 @@ fn recorded(state_dir: &Path) -> io::Result<Vec<Recorded>> {
 
 impl Cleaner<'_> {
     /// Removes the parts of Berth that would misbehave without a running agent. These include the
-    /// eBPF fast path, the Service table, and the rules that block a static address unless the
-    /// agent keeps renewing its lease. Also removes everything that the running pods do not need.
+    /// eBPF fast path, the Service table, the guards that drop packets after a flush of nftables,
+    /// and the rules that block a static address unless the agent keeps renewing its lease. Also
+    /// removes everything that the running pods do not need.
     fn start(&self, bpf_dir: &Path) -> Result<String, Error> {
+        berth_datapath::remove_guards()?;
         berth_datapath::remove_fast_path(bpf_dir)?;
         features::services::remove(self.state_dir)?;
         self.lift_fences()?;

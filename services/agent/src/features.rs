@@ -27,7 +27,7 @@ pub mod upkeep;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use berth_datapath::{Error, Host, Overlay, Problem, cleanup, remove_policies};
+use berth_datapath::{Error, Host, Overlay, Problem, cleanup, remove_guards, remove_policies};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
@@ -45,7 +45,9 @@ use crate::watch::Streams;
 /// servers get only the first twenty problems.
 const FEATURES: [Feature; 18] = [
     Feature(preflight::reconcilers, NOTHING),
-    Feature(policy::reconcilers, remove_policies),
+    Feature(policy::reconcilers, || {
+        remove_guards().and(remove_policies())
+    }),
     Feature(overlay::reconcilers, || Overlay::remove().map(drop)),
     Feature(upkeep::reconcilers, cleanup::remove_pods),
     Feature(enis::reconcilers, NOTHING),

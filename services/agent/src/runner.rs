@@ -34,6 +34,7 @@ const FAILING_AFTER: Duration = Duration::from_secs(60);
 pub struct Reconciler {
     start: BoxFuture<'static, ()>,
     topic: Option<Topic>,
+    repairs_tables: bool,
     signals: SelectAll<BoxStream<'static, Cause>>,
     work: Work,
 }
@@ -68,7 +69,8 @@ pub struct Round {
 /// The event that triggered a round of a reconciler.
 #[derive(Clone, Debug)]
 pub enum Cause {
-    /// This is the first round, or the interval has passed.
+    /// A complete check is due. This is the first round, the interval has passed, or another
+    /// program has [changed Berth's tables](Reconciler::on_damaged_tables).
     Timer,
     Host(HostChanges),
     /// The servers sent an update of the cluster's state.
@@ -101,6 +103,7 @@ impl Reconciler {
         Self {
             start: async {}.boxed(),
             topic: None,
+            repairs_tables: false,
             signals: SelectAll::new(),
             work: Work {
                 task,
@@ -143,6 +146,13 @@ impl Reconciler {
         self
     }
 
+    /// Brings the next periodic round forward whenever another program changes one of Berth's
+    /// nftables tables. If another round has just ended, the new one starts after a short pause.
+    pub fn on_damaged_tables(mut self) -> Self {
+        self.repairs_tables = true;
+        self
+    }
+
     /// Triggers a round immediately whenever the watched value changes.
     pub fn on<T: Send + Sync + 'static>(mut self, cause: Cause, value: watch::Receiver<T>) -> Self {
         let changes = unfold(value, |mut value| async {
@@ -156,12 +166,8 @@ impl Reconciler {
     /// Runs the reconciler forever, and passes each round's problems to `report`.
     pub async fn run(mut self, host: &Host, report: impl Fn(&[Problem])) {
         self.start.await;
-        let inbox = Arc::new(Inbox::default());
-        if let Some(topic) = self.topic {
-            let inbox = Arc::clone(&inbox);
-            host.monitor
-                .listen(topic, move |changes| inbox.add(changes));
-        }
+        let inbox = Inbox::listen(host, self.topic);
+        let damage = Inbox::listen(host, self.repairs_tables.then_some(Topic::OwnTables));
         let mut work = self.work;
         let mut due_at = None;
         // The loop ends only if a round panics or the agent shuts down. A release build aborts on a
@@ -176,6 +182,7 @@ impl Reconciler {
             work.round.cause = tokio::select! {
                 Some(cause) = self.signals.next() => cause,
                 changes = inbox.take_after(rested_at) => Cause::Host(changes),
+                _ = damage.take_after(rested_at) => Cause::Timer,
                 () = sleep_until(due_at.unwrap_or(rested_at)), if due_at.is_some() => {
                     due_at = None;
                     Cause::Timer
@@ -227,6 +234,17 @@ impl Work {
 }
 
 impl Inbox {
+    /// Creates an inbox for the changes of `topic`. Without a topic, the inbox stays empty.
+    fn listen(host: &Host, topic: Option<Topic>) -> Arc<Self> {
+        let inbox = Arc::new(Self::default());
+        if let Some(topic) = topic {
+            let inbox = Arc::clone(&inbox);
+            host.monitor
+                .listen(topic, move |changes| inbox.add(changes));
+        }
+        inbox
+    }
+
     fn add(&self, changes: &HostChanges) {
         self.changes.lock().get_or_insert_default().merge(changes);
         self.has_news.notify_one();

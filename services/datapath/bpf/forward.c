@@ -7,6 +7,7 @@
 #include "connections.h"
 #include "datagrams.h"
 #include "exceptions.h"
+#include "forgeries.h"
 #include "next_hop.h"
 #include "tunnel.h"
 #include "verifier.h"
@@ -225,7 +226,7 @@ INLINE int to_outside(struct __sk_buff *skb, const struct packet *packet, int ki
     bool is_near = is_in_subnet(pod, &packet->destination) && !is_broadcast(pod, &packet->destination);
     if (pod->mode == MODE_OVERLAY ? !(route = bpf_map_lookup_elem(&routes, &packet->destination))
                                   : pod->mode == MODE_ROUTED && !is_near)
-        return finish(ORDINARY_PEER);
+        return enters_tunnel_from_pod(skb, packet) ? TC_ACT_SHOT : finish(ORDINARY_PEER);
     ends->needs_driver = route && is_relayed_tcp(skb, packet);
     ends->out = route && route->path != PATH_DIRECT ? tunnel_device() : pod->out;
     enum verdict verdict =
@@ -258,10 +259,11 @@ SEC("classifier") int from_pod(struct __sk_buff *skb) {
     }
     const struct pod *from = sender(skb, &packet.source);
     if (!from || !is_for_node(skb))
-        return TC_ACT_UNSPEC;
+        return has_stolen_source(skb, &packet) || enters_tunnel_from_pod(skb, &packet) ? TC_ACT_SHOT
+                                                                                       : TC_ACT_UNSPEC;
     enum verdict verdict = from->mode == MODE_ORDINARY ? ORDINARY_POD : sort_out(skb, &packet, kind);
     if (verdict != ADMITTED)
-        return finish(verdict);
+        return enters_tunnel_from_pod(skb, &packet) ? TC_ACT_SHOT : finish(verdict);
     make_opaque(skb, &packet);
     struct ends ends = {};
     if (!set_source(&ends, from, &packet))
@@ -315,18 +317,25 @@ INLINE int unwrap_syn(struct __sk_buff *skb, const struct packet *packet) {
     return bpf_redirect(settings->device, BPF_F_INGRESS);
 }
 
+// Leaves a VXLAN packet from `node` to the driver, unless that host is no node. This overwrites `packet`,
+// because the stack has no room for another address.
+INLINE int to_driver(struct packet *packet, __be32 node) {
+    packet->source = from_ipv4(node);
+    return is_stranger(packet) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+}
+
 // What this does not deliver goes to the driver, and passes `from_link` again on the device.
 INLINE int from_tunnel(struct __sk_buff *skb, struct packet *packet, const struct vxlan *vxlan) {
     __be32 node = packet->source.words[3];
     if (parse(skb, ETH_HLEN + TUNNEL_BYTES, bpf_htons(ETH_P_IP), packet) != KIND_WHOLE ||
         (skb->gso_size && !is_merged_tcp(skb, packet)))
-        return TC_ACT_UNSPEC;
+        return to_driver(packet, node);
     const struct pod *pod = bpf_map_lookup_elem(&pods, &packet->destination);
     const struct route *route = bpf_map_lookup_elem(&routes, &packet->source);
     if (!pod || pod->mode != MODE_OVERLAY || !route || route->path == PATH_DIRECT ||
         route->node.words[3] != node || !is_same_mac(route->mac, vxlan->source_mac) ||
         (packet->may_open && bpf_map_lookup_elem(&pods, &packet->source)))
-        return TC_ACT_UNSPEC;
+        return to_driver(packet, node);
     if (is_syn(packet))
         return unwrap_syn(skb, packet);
     struct ends ends = {.is_wrapped = true};
@@ -351,7 +360,7 @@ SEC("classifier") int from_link(struct __sk_buff *skb) {
         return from_tunnel(skb, &packet, &vxlan);
     const struct pod *to = bpf_map_lookup_elem(&pods, &packet.destination);
     if (!to)
-        return TC_ACT_UNSPEC;
+        return is_for_tunnel(skb, &packet) && is_stranger(&packet) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
     enum verdict verdict = to->mode == MODE_ORDINARY ? ORDINARY_POD : sort_out(skb, &packet, kind);
     if (verdict != ADMITTED)
         return finish(verdict);

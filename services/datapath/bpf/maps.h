@@ -54,7 +54,8 @@ struct pod {
     // Lists in the map `rules`; 0 = everything passes.
     __u64 ingress, egress;
     struct address gateway, subnet, mask;
-    __u32 unused;
+    // The pod has no other interface through which it could send from this address.
+    __u32 is_only_link;
     // The Ethernet addresses of a frame to the pod. The programs learn the first, because it may change.
     __u8 mac[ETH_ALEN], link_mac[ETH_ALEN];
     // The key again. The kernel may give a replaced entry's memory to another key while a program reads it.
@@ -105,6 +106,8 @@ enum verdict {
 MAP(config, ARRAY, __u32, struct config, 1, 0);
 MAP(pods, HASH, struct address, struct pod, 4096, BPF_F_NO_PREALLOC);
 MAP(routes, HASH, struct address, struct route, 1 << 18, BPF_F_NO_PREALLOC);
+// The addresses from which the nodes send VXLAN packets. The key `::` says that the list is complete.
+MAP(nodes, HASH, struct address, __u32, 1 << 16, BPF_F_NO_PREALLOC);
 MAP(verdicts, PERCPU_ARRAY, __u32, __u64, VERDICTS, 0);
 
 INLINE bool is_same_mac(const __u8 *one, const __u8 *other) {

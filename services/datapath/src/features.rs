@@ -10,6 +10,7 @@ pub mod fast_path;
 pub mod fence;
 pub mod firewall;
 pub mod flows;
+pub mod guard;
 pub mod nat_bypass;
 pub mod overlay;
 pub mod own_source;

@@ -30,12 +30,12 @@ pub mod xfrm;
 
 pub use berth_address::{from_octets, octets};
 pub use item::{
-    EGRESS_IP_PRIORITIES, Item, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector, link_sysctl,
-    read_sysctl,
+    EGRESS_IP_PRIORITIES, Item, LinkName, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector,
+    link_sysctl, read_sysctl,
 };
 pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use list::FAR_AWAY;
-pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};
+pub use marks::{FAST_MARK, GUARD_MARK, MARK, Mark, VIA_POD_MARK};
 pub use monitor::{ChangedLinks, HostChanges};
 pub use namespace::Namespace;
 pub use wiring::Wiring;

@@ -27,6 +27,7 @@ pub use features::fast_path::{
     serve_handovers, verdicts,
 };
 pub use features::fence::{Fence, ProxyFence, Side};
+pub use features::guard::remove as remove_guards;
 pub use features::overlay::{Overlay, Path};
 pub use features::own_source::{OwnSources, SourceWatch};
 pub use features::policy::denials::{Denials, DeniedPackets};

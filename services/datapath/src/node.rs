@@ -353,6 +353,7 @@ impl Node {
             .try_for_each(|item| kernel.add(item));
         self.planned.insert(request.owner.clone(), items);
         added?;
+        self.update_guard();
         pod.run_with_kernel(|pod| links::configure(pod, attachment))?;
         kernel.wait_until_active(&self.planned[&request.owner]);
         delete_host_port_udp_entries(request);

@@ -266,7 +266,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         egress.links.subscribe(),
     );
     let mut all = vec![
-        repair.on_host(Topic::Links),
+        repair.on_host(Topic::Links).on_damaged_tables(),
         check::reconciler(parts),
         demand::reconciler(parts),
         networks::reconciler(parts),

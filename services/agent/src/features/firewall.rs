@@ -33,7 +33,9 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         Ok(())
     });
     vec![
-        drops.on(Cause::Cluster, cluster.check_now.subscribe()),
+        drops
+            .on(Cause::Cluster, cluster.check_now.subscribe())
+            .on_damaged_tables(),
         sources,
     ]
 }

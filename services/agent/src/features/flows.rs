@@ -128,7 +128,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
                 source,
             })
     });
-    let recording = recording.at_least_every(PAUSE_MAX);
+    let recording = recording.at_least_every(PAUSE_MAX).on_damaged_tables();
     vec![recording.on(Cause::Pods, links.changed()), coarsening]
 }
 

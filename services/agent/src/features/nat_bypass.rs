@@ -62,5 +62,5 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     })
     .every(ROUND_EVERY)
     .at_least_every(ROUND_EVERY);
-    vec![reconciler.on_host(Topic::Nat)]
+    vec![reconciler.on_host(Topic::Nat).on_damaged_tables()]
 }

@@ -16,13 +16,18 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         routes::repair(cluster, count);
         count += 1;
         round.problems = problems(cluster);
+        let routes = cluster.routes();
+        let unguarded = routes.overlay.iter().filter_map(Overlay::guard_problem);
+        round.problems.extend(unguarded.cloned());
         Ok(())
     });
     let removal = Reconciler::new("remove the overlay of an earlier run", |round| {
         remove_old(parts, round)
     });
     vec![
-        repair.after(cluster.wait_until_needed(parts.links)),
+        repair
+            .after(cluster.wait_until_needed(parts.links))
+            .on_damaged_tables(),
         removal,
     ]
 }

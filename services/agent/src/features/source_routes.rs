@@ -72,7 +72,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             .on(Cause::Signal, bgp.sessions())
             .on(Cause::Signal, parts.egress_claims.applied())
             .on(Cause::Pods, links.changed())
-            .on_host(Topic::Links),
+            .on_host(Topic::Links)
+            .on_damaged_tables(),
     ]
 }
 

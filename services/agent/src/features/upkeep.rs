@@ -30,14 +30,30 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         "check and repair the pods' interfaces and routes",
         |round| {
             links.change(|node| {
-                round.problems = Vec::from_iter(node.support_problem());
-                repair(parts, node)
+                let repaired = repair(parts, node);
+                let problems = [
+                    node.support_problem(),
+                    node.guard_problem(),
+                    node.source_check_problem(),
+                ];
+                round.problems = problems.into_iter().flatten().collect();
+                repaired
             })
         },
     )
-    .after(cluster.wait_for_report());
+    .after(cluster.wait_for_report())
+    .on_damaged_tables();
+    // Only a renewal of the session can write these tables, because they hold the leases.
+    let fences = Reconciler::new("restore the fences of ARP and ND replies", |_| {
+        let mut fences = parts.kernel.fences.iter();
+        if fences.any(|fences| fences.lacks_proxy_rules()) {
+            parts.session.renew_soon();
+        }
+        Ok(())
+    });
     vec![
         removal.every(None),
+        fences.every(None).on_damaged_tables(),
         upkeep.on(Cause::Signal, links.upkeep_requests.subscribe()),
     ]
 }

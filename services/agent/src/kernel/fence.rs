@@ -157,6 +157,15 @@ impl Fences {
         self.proxy.lock().leases()
     }
 
+    /// Returns true if the node's tables lack the lease of a fenced address, as after a flush of
+    /// nftables.
+    pub fn lacks_proxy_rules(&self) -> bool {
+        let leases = self.leases().unwrap_or_default();
+        let all = self.all.lock();
+        let mut addresses = all.values().flat_map(|fence| &fence.rules.addresses);
+        addresses.any(|address| !leases.contains_key(address))
+    }
+
     /// Immediately closes every fence for which `is_held` returns false.
     pub fn retain(&self, is_held: impl Fn(&Key) -> bool) {
         let others: Vec<Key> = {

@@ -2,6 +2,7 @@
 //! All methods block.
 
 mod fast_routes;
+mod fenced;
 mod filter;
 mod plan;
 mod routes;
@@ -18,6 +19,7 @@ use ipnet::IpNet;
 use rustix::io::Errno;
 
 use crate::Mac;
+use crate::features::guard::{self, Guard, Kind};
 use crate::host::other_plugin::OtherPlugin;
 use crate::host::uplink::is_strict;
 use crate::kernel::nftables::ManagedTable;
@@ -44,6 +46,10 @@ pub struct Overlay {
     /// next update compares the whole plan with the kernel.
     applied: Option<(Underlay, Plan)>,
     table: ManagedTable,
+    /// Drops the packets of fenced addresses while `table` is missing.
+    guard: Guard,
+    /// The reason why `guard` could not be installed.
+    guard_problem: Option<Problem>,
     /// True if this process has left the nftables table of an earlier agent process in place. After
     /// a restart, that table may be more up to date than the saved cluster state, and list more
     /// nodes.
@@ -63,6 +69,8 @@ impl Overlay {
             kernel: Kernel::open_as(Protocol::Overlay)?,
             applied: None,
             table: ManagedTable::default(),
+            guard: Guard::new(Kind::Fence),
+            guard_problem: None,
             keeps_earlier_table: false,
             device_problem: None,
             fast_routes: None,
@@ -110,8 +118,12 @@ impl Overlay {
             .fenced
             .iter()
             .any(|(address, _)| moved.contains(address));
+        let mut new_guard = None;
         if is_outdated || changes.statics || moves_fenced {
-            self.write_table(state, &plan, true)?;
+            new_guard = self.write_table(state, &plan, true)?;
+        }
+        if let Some(routes) = self.fast_routes.as_mut().filter(|_| changes.topology) {
+            routes.set_nodes(filter::endpoints(state), true)?;
         }
         for address in moved {
             if let Some(routes) = &mut self.fast_routes {
@@ -126,6 +138,7 @@ impl Overlay {
             }
         }
         self.remove_all(&obsolete)?;
+        self.grow_guard(new_guard);
         self.applied = Some((underlay, plan));
         Ok(())
     }
@@ -200,9 +213,10 @@ impl Overlay {
         };
         let plan = Plan::new(state, &self.settings, &underlay);
         self.table.verify();
+        self.guard.invalidate();
         // Write the filter table first, because the VXLAN device accepts packets as soon as it is
         // up.
-        self.write_table(state, &plan, is_current)?;
+        let new_guard = self.write_table(state, &plan, is_current)?;
         let mut present = self.present(&underlay)?;
         let (routed, other_routes) = self.read_routes(state, &plan, is_current)?;
         present.extend(other_routes);
@@ -223,6 +237,7 @@ impl Overlay {
         let cuts_hosts_off = |item: &Item| matches!(item, Item::Unreachable { to, .. } if plan.ranges.shared.contains(to));
         present.retain(|item| is_current && !plan.items.contains(item) || cuts_hosts_off(item));
         outcome = outcome.and(self.remove_all(&present));
+        self.grow_guard(new_guard);
         outcome = outcome.and(self.write_fast_routes(state, &plan, &underlay.uplink, is_current));
         // Record the plan as applied even after an error. The rest of the overlay works, and the
         // next repair retries what failed.
@@ -231,7 +246,7 @@ impl Overlay {
         outcome
     }
 
-    /// Copies the overlay's routes into the fast path's eBPF map. Writes nothing if the state is
+    /// Copies the overlay's routes into the fast path's eBPF map. Writes no route if the state is
     /// not current, because the map may be more up to date. Any address that is missing from the
     /// map falls back to the kernel's routes.
     fn write_fast_routes(
@@ -243,9 +258,13 @@ impl Overlay {
     ) -> Result<(), Error> {
         let bpf_dir = self.settings.bpf_dir.as_ref();
         self.fast_routes = bpf_dir.and_then(|bpf_dir| Routes::open(bpf_dir, uplink));
-        let Some(routes) = self.fast_routes.as_mut().filter(|_| is_current) else {
+        let Some(routes) = self.fast_routes.as_mut() else {
             return Ok(());
         };
+        routes.set_nodes(filter::endpoints(state), is_current)?;
+        if !is_current {
+            return Ok(());
+        }
         routes.retain(|address| plan.hop_of(state, address).is_some())?;
         let mut remote = state
             .locations()
@@ -263,6 +282,7 @@ impl Overlay {
         if device.is_none() && items.is_empty() {
             return Ok(false);
         }
+        Guard::new(Kind::Fence).shrink(&guard::Plan::default())?;
         items
             .iter()
             .rev()
@@ -387,12 +407,14 @@ impl Overlay {
         Ok(present)
     }
 
+    /// Writes the overlay's table. Returns the guard that the new table permits, if any. The caller
+    /// must install that guard once the routes are up to date.
     fn write_table(
         &mut self,
         state: &ClusterState,
         plan: &Plan,
         is_current: bool,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<guard::Plan>, Error> {
         let port = self
             .settings
             .overlay
@@ -401,9 +423,12 @@ impl Overlay {
         self.keeps_earlier_table =
             !is_current && self.table.socket()?.rule_count(&filter::id()) > 0;
         if self.keeps_earlier_table {
-            return Ok(());
+            return Ok(None);
         }
-        self.table.write(filter::table(state, plan, port))
+        let mut table = filter::table(state, plan, port);
+        let new_guard = self.prepare_guard(state, plan, &mut table);
+        self.table.write(table)?;
+        Ok(new_guard)
     }
 
     /// Adds the items to the kernel in batches, and returns the first error. It continues after an

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 
 use crate::Error;
+use crate::features::guard::is_guard_table;
 use crate::kernel::blackhole::Blackhole;
 use crate::kernel::foreign::Action;
 use crate::kernel::{Kernel, POD_TABLE, Protocol};
@@ -60,12 +61,12 @@ pub fn write(table: u32, routes: &BTreeMap<IpNet, u32>) -> Result<(), Error> {
 }
 
 /// Removes Berth's exported routes from all tables, except those for which `keep(table, prefix)`
-/// returns true.
+/// returns true. The guards' blackhole routes have the same protocol number, and stay.
 pub fn retain(keep: impl Fn(u32, IpNet) -> bool) -> Result<(), Error> {
     let mut kernel = Kernel::open_as(Protocol::Export)?;
     let all = kernel.blackholes(None)?;
     all.iter()
-        .filter(|route| !keep(route.table, route.to))
+        .filter(|route| !is_guard_table(route.table) && !keep(route.table, route.to))
         .try_for_each(|route| kernel.remove_blackhole(route))
 }
 

@@ -37,6 +37,8 @@ pub enum Topic {
     /// Changes to other programs' nftables tables and base chains, and to the NAT chains and sets
     /// that were read with `Depth::WatchedNat`.
     Nat,
+    /// Changes that another program has made to Berth's own nftables tables, such as a flush.
+    OwnTables,
     /// Changes to routes and rules inside the network namespaces of watched pods.
     Namespaces,
 }
@@ -79,7 +81,8 @@ impl Monitor {
     pub fn listen(&self, topic: Topic, listener: impl Fn(&HostChanges) + Send + 'static) {
         locked(&self.listeners).push((topic, Box::new(listener)));
         for source in SOURCES.into_iter().filter(|source| {
-            topic_of(*source) == topic || (*source, topic) == (Source::Nftables, Topic::Nat)
+            topic_of(*source) == topic
+                || *source == Source::Nftables && matches!(topic, Topic::Nat | Topic::OwnTables)
         }) {
             self.version(source);
         }
@@ -144,6 +147,9 @@ impl Monitor {
         }
         if source == Source::Nftables && std::mem::take(&mut self.rule_filter().has_nat_change) {
             self.notify_listeners(Topic::Nat, &changes);
+        }
+        if source == Source::Nftables && std::mem::take(&mut self.rule_filter().has_damage) {
+            self.notify_listeners(Topic::OwnTables, &changes);
         }
         Some(*version)
     }

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 
 use super::message::{any_route, encode};
 use super::{Kernel, Mark, Message};
-use crate::model::attachment::{Mac, SIDE_PREFIX};
+use crate::model::attachment::Mac;
 use crate::model::error::{During, Error};
 use crate::model::kernel_feature::KernelFeature;
 
@@ -112,14 +112,43 @@ pub enum Selector {
         mark: Mark,
     },
     FromMarked(IpNet, Mark),
-    /// Matches packets that arrive on a pod's side link. A pod that has its own ENI or ipvlan
-    /// interface also gets a veth to the node, which Berth calls the side link. The link's name is
-    /// derived from `mac`.
-    SideLink {
-        is_ipv6: bool,
-        mac: Mac,
+    /// Matches packets from the sources `from` that arrive on the interface `link`. As in
+    /// `ip rule`, "lo" means packets that the node itself sends.
+    Input {
+        from: IpNet,
+        link: LinkName,
         mark: Mark,
     },
+}
+
+/// An interface's name, stored inline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkName([u8; 16]);
+
+impl Selector {
+    pub fn is_ipv6(self) -> bool {
+        match self {
+            Self::From(network)
+            | Self::To(network)
+            | Self::FromMarked(network, _)
+            | Self::Input { from: network, .. } => network.addr().is_ipv6(),
+            Self::All { is_ipv6 } | Self::Marked { is_ipv6, .. } => is_ipv6,
+        }
+    }
+}
+
+impl LinkName {
+    pub fn new(name: &str) -> Self {
+        Self(std::array::from_fn(|at| {
+            name.as_bytes().get(at).copied().unwrap_or(0)
+        }))
+    }
+}
+
+impl fmt::Display for LinkName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(String::from_utf8_lossy(&self.0).trim_end_matches('\0'))
+    }
 }
 
 /// Reads a sysctl below `/proc/sys/net` in the calling thread's network namespace.
@@ -286,9 +315,11 @@ impl fmt::Display for Item {
                 Selector::FromMarked(from, mark) => {
                     write!(f, "rule {priority} from {from} {mark} lookup {table}")
                 }
-                Selector::SideLink { mac, mark, .. } => {
-                    let link = mac.name(SIDE_PREFIX);
-                    write!(f, "rule {priority} {mark} iif {link} lookup {table}")
+                Selector::Input { from, link, mark } => {
+                    write!(
+                        f,
+                        "rule {priority} from {from} {mark} iif {link} lookup {table}"
+                    )
                 }
                 Selector::To(to) => write!(f, "rule {priority} to {to} lookup {table}"),
                 Selector::All { .. } => write!(f, "rule {priority} lookup {table}"),

@@ -90,6 +90,15 @@ impl Kernel {
         })
     }
 
+    /// Returns the routes in `table` that have this socket's routing protocol number. Unlike
+    /// `routes`, this does not make the kernel walk through all other tables.
+    pub fn routes_in(&mut self, table: u32) -> Result<Vec<Item>, Error> {
+        let own = self.protocol;
+        let mut question = RouteMessage::default();
+        question.attributes = vec![RouteAttribute::Table(table)];
+        self.dump_routes(question, |route| read(Message::NewRoute(route), own))
+    }
+
     /// Returns the other nodes' addresses from a VXLAN device's forwarding database. The kernel
     /// keeps these entries across restarts of the agent, so they are available even before the
     /// agent has reached a server.

@@ -14,6 +14,10 @@ pub const FAST_MARK: u32 = 0x10;
 /// Packets with this mark bit are routed back into the pod that sent them, so that they leave
 /// through the pod's own ENI.
 pub const VIA_POD_MARK: u32 = 0x08;
+/// The mark that lets a packet of an isolated or fenced pod pass the routing rules that guard the
+/// pod. A packet has this mark only while it is routed. No other program sets both bits, or routes
+/// by one of them: 0x8000 is the bit with which older kube-proxies request a drop.
+pub const GUARD_MARK: u32 = 0x8000 | FAST_MARK;
 
 /// A routing rule's condition on the packet mark. The default value matches every packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +41,7 @@ impl Mark {
         }
     }
 
+    #[cfg(test)]
     pub const fn exactly(value: u32) -> Self {
         Self {
             value,

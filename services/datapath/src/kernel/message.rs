@@ -14,8 +14,11 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
-use super::{EGRESS_IP_PRIORITIES, Item, MAIN, Mark, Message, Protocol, SOURCE_TABLES, Selector};
-use crate::model::attachment::{Mac, SIDE_PREFIX};
+use super::foreign::unspecified;
+use super::{
+    EGRESS_IP_PRIORITIES, Item, LinkName, MAIN, Mark, Message, Protocol, SOURCE_TABLES, Selector,
+};
+use crate::model::attachment::Mac;
 
 pub fn family(is_ipv6: bool) -> AddressFamily {
     if is_ipv6 {
@@ -189,28 +192,27 @@ fn rule(priority: u32, selector: Selector, table: u32, own: Protocol) -> RuleMes
         RuleAttribute::Table(table),
         RuleAttribute::Protocol(rule_protocol(own)),
     ]);
+    header.family = family(selector.is_ipv6());
     match selector {
         Selector::From(from) | Selector::FromMarked(from, _) => {
-            header.family = family(from.addr().is_ipv6());
             header.src_len = from.prefix_len();
             attributes.push(RuleAttribute::Source(from.addr()));
         }
         Selector::To(to) => {
-            header.family = family(to.addr().is_ipv6());
             header.dst_len = to.prefix_len();
             attributes.push(RuleAttribute::Destination(to.addr()));
         }
-        Selector::All { is_ipv6 } | Selector::Marked { is_ipv6, .. } => {
-            header.family = family(is_ipv6)
-        }
-        Selector::SideLink { is_ipv6, mac, .. } => {
-            header.family = family(is_ipv6);
-            attributes.push(RuleAttribute::Iifname(mac.name(SIDE_PREFIX)));
+        Selector::All { .. } | Selector::Marked { .. } => {}
+        Selector::Input { from, link, .. } => {
+            header.src_len = from.prefix_len();
+            let has_source = from.prefix_len() > 0;
+            attributes.extend(has_source.then(|| RuleAttribute::Source(from.addr())));
+            attributes.push(RuleAttribute::Iifname(link.to_string()));
         }
     }
     if let Selector::Marked { mark, .. }
     | Selector::FromMarked(_, mark)
-    | Selector::SideLink { mark, .. } = selector
+    | Selector::Input { mark, .. } = selector
     {
         attributes.extend([
             RuleAttribute::FwMark(mark.value),
@@ -273,7 +275,7 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
     let mut table = 0;
     let mut is_own = false;
     let mut mark = Mark::default();
-    let mut side_link = None;
+    let mut input = None;
     for attribute in message.attributes {
         match attribute {
             RuleAttribute::Source(from) => {
@@ -282,7 +284,7 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
             RuleAttribute::Destination(to) => {
                 selector = Selector::To(IpNet::new(to, header.dst_len).ok()?);
             }
-            RuleAttribute::Iifname(name) => side_link = Mac::of_side_link(&name),
+            RuleAttribute::Iifname(name) => input = Some(LinkName::new(&name)),
             RuleAttribute::FwMark(value) => mark.value = value,
             RuleAttribute::FwMask(mask) => mark.mask = mask,
             RuleAttribute::Priority(number) => priority = number,
@@ -291,13 +293,15 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
             _ => {}
         }
     }
-    let selector = match selector {
+    let selector = match (selector, input) {
         _ if mark.mask == 0 => selector,
-        Selector::From(from) => Selector::FromMarked(from, mark),
-        _ => match side_link {
-            Some(mac) => Selector::SideLink { is_ipv6, mac, mark },
-            None => Selector::Marked { is_ipv6, mark },
-        },
+        (Selector::From(from), None) => Selector::FromMarked(from, mark),
+        (Selector::From(from), Some(link)) => Selector::Input { from, link, mark },
+        (_, None) => Selector::Marked { is_ipv6, mark },
+        (_, Some(link)) => {
+            let from = IpNet::new_assert(unspecified(header.family)?, 0);
+            Selector::Input { from, link, mark }
+        }
     };
     is_own &= own != Protocol::Overlay || [priority / 10, table / 1_000].contains(&(own as u32));
     is_own &= (own == Protocol::EgressIp) == EGRESS_IP_PRIORITIES.contains(&priority);

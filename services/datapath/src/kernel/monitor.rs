@@ -12,8 +12,8 @@ use rustix::net::{RecvFlags, recv};
 use socket2::{SockFilter, SockRef};
 
 use super::foreign::LOCAL_TABLE;
-use super::netlink::{HEADER_BYTES, find, find_text, messages, netfilter_body};
-use super::nftables::{ForeignChain, TableId, foreign_table};
+use super::netlink::{HEADER_BYTES, SEQUENCE, find, find_text, messages, netfilter_body};
+use super::nftables::{ForeignChain, OWN_SEQUENCE, TableId, foreign_table, is_own_table};
 use super::{POD_TABLE, Protocol};
 
 /// The message types `RTM_NEWLINK` and `RTM_DELLINK`. The next constants are the equivalent pairs
@@ -22,6 +22,8 @@ const LINK_MESSAGES: [u16; 2] = [16, 17];
 const ADDRESS_MESSAGES: [u16; 2] = [20, 21];
 const ROUTE_MESSAGES: [u16; 2] = [24, 25];
 const NETCONF_MESSAGES: [u16; 2] = [80, 81];
+/// The message type `NFT_MSG_NEWGEN`, which ends the notifications of one nftables transaction.
+const TRANSACTION_END: u16 = 15;
 const RTA_TABLE: u16 = 15;
 const NETCONFA_IFINDEX: u16 = 1;
 /// A special interface index that means "every interface". It is used for the `all` sysctls, and
@@ -78,6 +80,12 @@ pub struct RuleFilter {
     /// True if a change that belongs under `Topic::Nat` has happened since this flag was last
     /// reset.
     pub has_nat_change: bool,
+    /// True if another program may have changed one of Berth's tables since this flag was last
+    /// reset.
+    pub has_damage: bool,
+    /// True if the transaction whose notifications are being read has changed one of Berth's
+    /// tables.
+    touches_own_table: bool,
 }
 
 impl Source {
@@ -235,9 +243,23 @@ impl RuleFilter {
         let Some(message) = message else {
             self.bases_version += 1;
             self.has_nat_change = true;
+            self.has_damage = true;
             return true;
         };
+        self.note_damage(message);
         self.read(message) == Some(true)
+    }
+
+    /// Sets `has_damage` at the end of another program's transaction that changed a table of
+    /// Berth's. Only that last notification shows who sent the transaction.
+    fn note_damage(&mut self, message: &[u8]) {
+        if kind(message) & 0xff == TRANSACTION_END {
+            let is_foreign = message[SEQUENCE] != OWN_SEQUENCE;
+            self.has_damage |= std::mem::take(&mut self.touches_own_table) && is_foreign;
+        } else {
+            let table = netfilter_body(message).and_then(|(_, body)| find_text(body, &[1]));
+            self.touches_own_table |= table.is_some_and(is_own_table);
+        }
     }
 
     fn read(&mut self, message: &[u8]) -> Option<bool> {
@@ -282,7 +304,26 @@ mod tests {
 
     use super::*;
     use crate::kernel::MAIN;
-    use crate::kernel::netlink::{Attributes, request};
+    use crate::kernel::netlink::{Attributes, netfilter_message, request};
+
+    /// Promise: another program's change to a table of Berth's counts as damage. The agent's own
+    /// changes, and changes to other tables, do not (controls).
+    #[test]
+    fn only_other_programs_damage_tables() {
+        let mut filter = RuleFilter::default();
+        for (table, sequence, is_damage) in [
+            ("berth-policy", OWN_SEQUENCE, false),
+            ("filter", [0; 4], false),
+            ("berth-policy", [0; 4], true),
+        ] {
+            let name = Attributes::new().text(1, table);
+            filter.is_relevant(Some(&netfilter_message(2, 0, 1, 0, &name.0)));
+            let mut end = netfilter_message(TRANSACTION_END, 0, 0, 0, &[]);
+            end[SEQUENCE].copy_from_slice(&sequence);
+            filter.is_relevant(Some(&end));
+            assert_eq!(filter.has_damage, is_damage, "{table}");
+        }
+    }
 
     /// Promise: the socket's filter drops the overlay's routes to pods, and passes other tables' and programs' routes whole.
     #[test]

@@ -19,6 +19,8 @@ use super::tests::fake::{RawSocket, recv, send, set_socket_send_buffer_size_forc
 const BUFFER_BYTES: usize = 32 * 1024;
 /// The size of a netlink message header.
 pub const HEADER_BYTES: usize = 16;
+/// The position of the sequence number in a netlink message header.
+pub const SEQUENCE: std::ops::Range<usize> = 8..12;
 /// The number of times to try a dump that keeps being interrupted by concurrent changes. After
 /// that, the dump fails.
 const DUMP_TRIES: usize = 10;

@@ -23,7 +23,7 @@ pub use listing::{ListedRule, RecordedFlow};
 pub use managed::ManagedTable;
 pub use rule::{Rule, Step};
 pub use set::{Element, Key, RECENT_FOR_MS, RECENT_MAX, Set, SetKind, link_key};
-pub use transaction::Transaction;
+pub use transaction::{OWN_SEQUENCE, Transaction};
 pub use update::Fill;
 
 use std::io;
@@ -81,13 +81,14 @@ pub enum Hook {
     Forward,
     Output,
     Postrouting,
+    ArpInput,
     ArpOutput,
     /// The egress hook of the interface with this name.
     Egress(String),
 }
 
 /// Returns true if a table with this name belongs to Berth.
-fn is_own_table(name: &str) -> bool {
+pub(super) fn is_own_table(name: &str) -> bool {
     name.split('-').next() == Some("berth")
 }
 

@@ -12,7 +12,7 @@ use netlink_packet_route::route::{
 
 use super::foreign::{OWN, table, unspecified};
 use super::message::{any_route, ip, protocol};
-use super::{Kernel, MAIN, Message};
+use super::{GUARD_MARK, Kernel, MAIN, Message};
 use crate::model::error::{During, Error};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +79,8 @@ impl Kernel {
             question.attributes.extend([
                 RouteAttribute::Source(address.into()),
                 RouteAttribute::Iif(link),
+                // Without this mark, the lookup would fail for an isolated pod.
+                RouteAttribute::Mark(GUARD_MARK),
             ]);
         }
         read(&self.get_route(to, question)?)

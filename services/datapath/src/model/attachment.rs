@@ -263,14 +263,6 @@ impl Mac {
         prefix.to_owned() + &digits.collect::<String>()
     }
 
-    /// Recovers the MAC address of a host-side veth end from its name, if the name has the prefix
-    /// `SIDE_PREFIX`.
-    pub(crate) fn of_side_link(name: &str) -> Option<Self> {
-        let digits = u64::from_str_radix(name.strip_prefix(SIDE_PREFIX)?, 16).ok()?;
-        let [.., a, b, c, d, e] = digits.to_be_bytes();
-        Some(Self([NODE_END, a, b, c, d, e]))
-    }
-
     /// Returns true if an interface with this MAC address and `name` was created by Berth. No other
     /// software derives an interface's name from its MAC in this way.
     pub(crate) fn matches_veth_name(self, name: &str) -> bool {

@@ -15,7 +15,7 @@ use crate::features::fast_path::{self, Config, FastPath, Lists, OnDenied, Pod, P
 use crate::kernel::{ChangedLinks, Kernel, Link};
 use crate::model::attachment::{Address, Attachment, Mode};
 use crate::pods::plan::NodeLinks;
-use crate::{DEVICE, Error, PolicyMode, Problem};
+use crate::{DEVICE, Error, PolicyMode, Problem, Request};
 
 /// The state of the node's eBPF fast path.
 #[derive(Debug, Default)]
@@ -240,8 +240,11 @@ impl Node {
 
     fn fast_pod(&self, loaded: &mut FastPath, attachment: &Attachment, lists: &mut Lists) -> Pod {
         let request = &attachment.request;
+        let container = &request.owner.container_id;
+        let is_sibling = |other: &&Request| other.owner.container_id == *container;
         let mut pod = Pod {
             name: request.pod.clone(),
+            is_only_link: self.requests().filter(is_sibling).count() == 1,
             ..Pod::default()
         };
         let links = self.links.get(&request.owner);

@@ -3,6 +3,7 @@
 
 mod filter;
 mod gaps;
+mod guard;
 mod sandbox;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -20,6 +21,7 @@ use crate::model::attachment::{Attachment, MAIN_PREFIX, Owner, Request, SIDE_PRE
 use crate::pods::detour;
 use crate::{Error, PolicyMode};
 use filter::Filter;
+use guard::PolicyGuard;
 use sandbox::SandboxFilter;
 
 #[derive(Debug, Default)]
@@ -32,6 +34,7 @@ pub struct Filters {
     /// the servers have processed that DEL.
     detached: BTreeSet<Owner>,
     node: Filter,
+    guard: PolicyGuard,
     /// The isolated pods whose policy table the last periodic repair found missing or changed.
     unfiltered: Vec<PolicyPod>,
     /// The policy tables inside pods, keyed by container ID.
@@ -110,6 +113,9 @@ impl Node {
             self.plan_all(&mut Kernel::open()?)?;
         }
         self.filters.node.table.verify();
+        self.verify_guard_table();
+        // Restore the source check too, before the policy table opens the guard again.
+        self.source_table.verify();
         for pod in self.filters.pods.values_mut() {
             pod.verify()?;
         }
@@ -218,6 +224,9 @@ impl Node {
             .settings
             .policy
             .filter(|_| self.can_recreate_rules() || is_own);
+        if mode.is_none() {
+            self.update_guard();
+        }
         let written = mode.map_or(Ok(()), |mode| self.write_all(mode, None));
         // Update the fast path last. When the fast path no longer allows a connection, it leaves
         // the packets to nftables. If nftables still had the old rules, it would accept them, and
@@ -239,7 +248,7 @@ impl Node {
         let in_pods = self.write_in_pods(Some(mode), only);
         let wanted = self.node_table(mode);
         let sources = self.write_source_check();
-        self.filters.node.write(wanted).and(sources).and(in_pods)
+        self.write_guarded(wanted).and(sources).and(in_pods)
     }
 
     fn remove_filters(&mut self) -> Result<(), Error> {
@@ -248,7 +257,7 @@ impl Node {
         }
         self.write_in_pods(None, None)?;
         self.forget_closed_starts()?;
-        self.filters.node.write(Table::empty(policy::id()))
+        self.write_guarded(Table::empty(policy::id()))
     }
 
     fn node_table(&self, mode: PolicyMode) -> Table {

@@ -5,13 +5,14 @@
 use std::collections::BTreeMap;
 use std::thread;
 
+use berth_conventions::reason::Reason;
 use tracing::warn;
 
 use super::Node;
 use crate::kernel::nftables::ManagedTable;
 use crate::model::error::During;
 use crate::pods::sources::in_pod::PodSources;
-use crate::{Attachment, Error};
+use crate::{Attachment, Error, Problem};
 
 /// Manages the two tables that check source addresses inside one sandbox.
 #[derive(Debug)]
@@ -51,6 +52,18 @@ impl Node {
             sandbox.written = None;
         }
         self.write_pod_sources()
+    }
+
+    /// Returns a problem if a pod can bypass its source check with a packet socket. That is so
+    /// before Linux 5.16.
+    pub fn source_check_problem(&self) -> Option<Problem> {
+        let mut sandboxes = self.pod_sources.values();
+        let is_unchecked = |sources: &PodSources| !sources.interfaces.is_empty();
+        sandboxes.find(|sandbox| sandbox.refused.as_ref().is_some_and(is_unchecked))?;
+        let message = "berth-agent cannot check the packet sockets of pods with their own ENI, because the kernel refuses the nftables \
+            hook `egress`. With the capability NET_RAW, such a pod can forge its source address and bypass its NetworkPolicies. Use \
+            Linux 5.16 or newer, or drop NET_RAW from these pods and acknowledge this finding";
+        Some(Problem::new(Reason::AgentTaskFailing, message.into()))
     }
 
     /// Writes the source address checks of all sandboxes. An error in one sandbox does not stop the

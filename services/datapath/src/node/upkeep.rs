@@ -9,6 +9,7 @@ use tracing::{info, warn};
 
 use super::Node;
 use super::connections::delete_transit_entries;
+use crate::features::guard::is_guard_item;
 use crate::host::bridged::Bridges;
 use crate::kernel::{Item, Kernel, Link, sysctls};
 use crate::model::attachment::{Attachment, Mac, Mode, Owner, Request};
@@ -98,7 +99,9 @@ impl Node {
             log_repair(kernel.remove(&item), "removed", &item);
         }
         let knows_all = held.is_some_and(|held| self.delete_orphans(kernel, &links, held));
-        let own = present.iter().rev().filter(|item| item.has_protocol());
+        self.repair_guard();
+        let is_pods = |item: &&Item| item.has_protocol() && !is_guard_item(item);
+        let own = present.iter().rev().filter(is_pods);
         for item in own.filter(|item| !wanted.contains(item)) {
             if knows_all || withdrawn.contains(item) {
                 log_repair(kernel.remove(item), "removed", item);

@@ -20,6 +20,8 @@ const MAP: &str = "enis";
 const INDEX_SHIFT: u32 = 20;
 /// The value of the lower bits in every ENI mark, which identifies the mark as Berth's.
 const TAG: u32 = 0x1000;
+/// All bits that an ENI mark may have.
+pub const BITS: u32 = u32::MAX << INDEX_SHIFT | TAG;
 
 /// Returns the packet mark for the ENI with this interface index. The mark is computed from the
 /// index, so it does not have to be stored.

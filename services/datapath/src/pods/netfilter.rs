@@ -38,7 +38,7 @@ pub const UNTRACKED: u32 = 64;
 pub const REPLY: u8 = 1;
 /// The mark bits with which kube-proxy (0x4000) and the `portmap` plugin (0x2000) request
 /// masquerading. They set them on the first packet of a connection.
-const TO_BE_MASQUERADED: u32 = 0x6000;
+pub const TO_BE_MASQUERADED: u32 = 0x6000;
 /// The kernel's address type `RTN_LOCAL`.
 pub const LOCAL: u32 = 2;
 const LOOPBACK: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));

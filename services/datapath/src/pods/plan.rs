@@ -9,7 +9,8 @@ use ipnet::IpNet;
 
 pub use crate::kernel::POD_TABLE;
 use crate::kernel::{
-    IPV6_MTU_MIN, Item, Link, MAIN, MARK, Mark, Selector, VIA_POD_MARK, link_sysctl,
+    GUARD_MARK, IPV6_MTU_MIN, Item, Link, LinkName, MAIN, MARK, Mark, Selector, VIA_POD_MARK,
+    link_sysctl,
 };
 use crate::model::attachment::{Address, Attachment, GATEWAY_IPV4, Mode, Request, gateway_for};
 use crate::pods::eni_marks;
@@ -185,9 +186,9 @@ fn via_pod(items: &mut Items, request: &Request, address: IpAddr, veth: &Link) {
         // source. If the backend is on this node too, the reply would otherwise match the backend's
         // own source rule. The source rule above is still needed for packets from IPVS, which have
         // no input interface.
-        let selector = Selector::SideLink {
-            is_ipv6: address.is_ipv6(),
-            mac: request.node_mac(),
+        let selector = Selector::Input {
+            from: everywhere,
+            link: LinkName::new(&veth.name),
             mark,
         };
         items.insert(rule(BACK_TO_POD, selector, table));
@@ -215,7 +216,10 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
     if let (Some(eni), Some(gateway)) = (&links.eni, address.gateway) {
         by_source(items, unmarked_from(ip.into()), gateway, eni.index);
         let is_ipv6 = ip.is_ipv6();
-        let mark = Mark::exactly(eni_marks::mark(eni.index));
+        let mark = Mark {
+            value: eni_marks::mark(eni.index),
+            mask: !GUARD_MARK,
+        };
         items.insert(rule(
             BY_ENI,
             Selector::Marked { is_ipv6, mark },

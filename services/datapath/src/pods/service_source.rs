@@ -12,11 +12,40 @@ use ipnet::IpNet;
 use crate::kernel::MARK;
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
 use crate::pods::netfilter::{DNAT, POD_LINKS, SIDE_LINKS, veth_names};
-use crate::{PodRanges, Request};
+use crate::{PodRanges, Request, Transport};
 
 /// The mark that kube-proxy sets by default on the first packet of a connection that it will
 /// masquerade.
 pub const KUBE_PROXY_MARK: u32 = 0x4000;
+/// The lowest port that a program can bind without privileges.
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+
+/// Builds the rule that masquerades the UDP flows that have kube-proxy's mark, with a random source
+/// port other than `tunnel_port`.
+///
+/// The overlay drops a pod's datagrams to that port of a node, so the backend's answers would be
+/// lost. Flows from privileged ports need no such rule, because the kernel gives them another
+/// privileged port.
+pub fn masquerade_datagrams(tunnel_port: u16) -> Rule {
+    Rule::from([
+        Field::Mark.has_any(KUBE_PROXY_MARK),
+        Field::Protocol.is(&[Transport::Udp as u8]),
+        Field::SourcePort.is_between(FIRST_UNPRIVILEGED_PORT, u16::MAX),
+        // Remove the mark, or the tunnel's outer packet would inherit it and be masqueraded too.
+        Step::RemoveMark(KUBE_PROXY_MARK),
+        masquerade_avoiding(tunnel_port),
+    ])
+}
+
+/// Masquerades a connection with a random unprivileged source port other than `port`. It uses the
+/// ports above `port` or those below it, whichever are more.
+pub fn masquerade_avoiding(port: u16) -> Step {
+    if port < FIRST_UNPRIVILEGED_PORT.midpoint(u16::MAX) {
+        Step::MasqueradeRandomlyIn(FIRST_UNPRIVILEGED_PORT.max(port + 1), u16::MAX)
+    } else {
+        Step::MasqueradeRandomlyIn(FIRST_UNPRIVILEGED_PORT, port - 1)
+    }
+}
 
 /// Builds the chains that preserve the source address of Service connections from routed and
 /// overlay pods.
@@ -72,8 +101,9 @@ fn chains(calls: Vec<Vec<Step>>, late_rules: Vec<Rule>) -> Vec<Chain> {
         return Vec::new();
     }
     // Add a second chain just before kube-proxy's masquerading. The prerouting chain is not always
-    // enough, because IPVS chooses the backend later, and kube-proxy may use a different mark.
-    let late = Chain::nat("service_source_late", Hook::Postrouting, 99, late_rules);
+    // enough, because IPVS chooses the backend later, and kube-proxy may use a different mark. The
+    // chain must also precede the overlay's, which masquerades UDP flows at priority 99.
+    let late = Chain::nat("service_source_late", Hook::Postrouting, 98, late_rules);
     vec![unmark(calls), late]
 }
 

@@ -214,6 +214,15 @@ impl Node {
         self.namespace.inside(|| run("nft", &[script]))
     }
 
+    /// Deletes the guards' blackhole routes, as an agent of 0.9.0 does when it starts. A missing
+    /// nftables table then lets all packets through.
+    pub fn lift_guards(&self) {
+        for family in ["-4", "-6"] {
+            let flush = format!("{family} route flush table all proto 95");
+            ip(&self.namespace, &flush);
+        }
+    }
+
     /// Returns the families in which an nftables table has this name.
     pub fn table_families(&self, name: &str) -> Vec<String> {
         let family = |line: &str| {

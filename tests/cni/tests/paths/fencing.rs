@@ -78,7 +78,8 @@ fn move_address(world: &World, kubernetes: &Kubernetes) -> Running {
 }
 
 /// Promise: a hung node's static address moves by itself. No other node hears the old pod again, with V1 or V2, also not masqueraded or
-/// after its own agent's restart, and the returning agent blocks it. Negative control: without Berth's table, the old pod is heard.
+/// after its own agent's restart or without its table, and the returning agent blocks it. Negative control: without table and guard, the old
+/// pod is heard.
 #[test]
 fn a_silent_node_loses_its_static_address() {
     with_vxlan(|| {
@@ -109,7 +110,20 @@ fn a_silent_node_loses_its_static_address() {
         world.nodes[0].agent.kill();
         let new = move_address(&world, &kubernetes);
         assert_eq!(new.addresses, old.addresses);
-        talk(&plain, &new, (new.addresses[1], PORT));
+        for &address in &new.addresses {
+            talk(&plain, &new, (address, PORT));
+            talk(&world.nodes[2].namespace, &new, (address, PORT));
+        }
+        on_router(&world, "delete table netdev cut");
+        world.nodes[2].agent.kill();
+        world.nodes[2].nft("flush ruleset");
+        until("the node's other pod is heard", || {
+            sends(&bystander, &plain, &plain.addresses) == [true; 2]
+        });
+        assert_eq!(sends(&old, &plain, &plain.addresses), [false; 2]);
+        on_router(&world, CUT);
+        world.nodes[2].restart_agent();
+        talk(&plain, &new, (new.addresses[0], PORT));
 
         // From here on the address is on no node, so that only the fence stops the old pod.
         world.nodes[1].stop(&new);
@@ -133,6 +147,8 @@ fn a_silent_node_loses_its_static_address() {
         assert_eq!(sends(&old, &plain, &plain.addresses), [false; 2]);
         world.nodes[2].agent.kill();
         world.nodes[2].nft("delete table inet berth-overlay");
+        assert_eq!(sends(&old, &plain, &plain.addresses), [false; 2]);
+        world.nodes[2].lift_guards();
         until("the old pod is heard (control)", || {
             sends(&old, &plain, &plain.addresses) == [true; 2]
         });

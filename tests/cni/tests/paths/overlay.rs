@@ -1,11 +1,12 @@
 //! Pods on nodes that share no link, behind a router that drops the pods' own addresses.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use berth_cni_tests::admin::until;
+use berth_cni_tests::admin::{patience, until};
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::lan::{self, Lan};
+use berth_cni_tests::paths::bpf::all_nodes_have_v2;
 use berth_cni_tests::paths::node::{Node, Running, succeeded};
 use berth_cni_tests::paths::overlay::{Underlay, machine, script, sysctl};
 use berth_cni_tests::paths::packets::{PORT, arrives, is_cut_off, lost_during, receive, talk};
@@ -16,6 +17,7 @@ use berth_testkit::shell::run;
 use serde_json::{Value, json};
 
 use crate::bad_input::assert_refused;
+use crate::cleanup;
 use crate::reach::{like, own_host_ports_answer};
 
 pub fn two_pods(world: &World) -> [Running; 2] {
@@ -228,8 +230,8 @@ fn is_unwrapped(sender: &Namespace, to: SocketAddr, pod: &Running, source: IpAdd
     has_arrived
 }
 
-/// Promise: neither a pod nor another host can put packets into the tunnel, and a pod cannot use another's address. Without Berth's
-/// table all of that works (control).
+/// Promise: neither a pod nor another host can put packets into the tunnel, and a pod cannot use another's address. DataPath V2
+/// needs no nftables for that. Without it and Berth's tables, all of that works (control).
 #[test]
 pub fn sources_cannot_be_forged() {
     with_vxlan(|| {
@@ -264,7 +266,45 @@ pub fn sources_cannot_be_forged() {
             node.agent.kill();
             node.nft("delete table inet berth-overlay; delete table inet berth-sources");
         }
+        if all_nodes_have_v2() {
+            assert_eq!(attempts(), [false; 4]);
+            for node in &world.nodes {
+                assert!(cleanup::succeeds(cleanup::spawn(node, &["--stage=start"])));
+            }
+        }
         assert_eq!(attempts(), [true; 4]);
+    });
+}
+
+/// Promise: a masqueraded UDP flow does not get the tunnel's port, whose answers the overlay would
+/// drop. That holds if kube-proxy would draw that port, and if the client itself uses it.
+#[test]
+fn masqueraded_flows_avoid_the_port_of_the_tunnel() {
+    with_vxlan(|| {
+        let world = World::overlay(2, Underlay::Ipv4, &[]);
+        let [_near, far] = two_pods(&world);
+        let node = &world.nodes[0];
+        node.nft(&format!(
+            "table ip kube-proxy {{ chain arriving {{ type nat hook prerouting priority -100; udp dport 30053 meta mark set 0x4000; \
+             udp dport 30053-30054 dnat to {}:{PORT}; }}; \
+             chain source {{ type nat hook postrouting priority 100; meta mark 0x4000 meta l4proto udp masquerade to :4789; }}; }}",
+            far.addresses[0]
+        ));
+        let bind = |host: &Namespace, port| {
+            let socket = host.inside(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)));
+            let socket = socket.expect("a free port");
+            socket.set_read_timeout(Some(patience())).expect("a socket");
+            socket
+        };
+        let server = bind(&far, PORT);
+        for (client_port, node_port) in [(10_000, 30_053), (4789, 30_054)] {
+            let client = bind(&world.outside, client_port);
+            let to = (addresses(&node.namespace)[0], node_port);
+            client.send_to(&[1], to).expect("sent");
+            let (_, caller) = receive(&server, &mut [0]).expect("it arrives");
+            server.send_to(&[2], caller).expect("sent");
+            receive(&client, &mut [0]).expect("it is answered");
+        }
     });
 }
 
@@ -308,6 +348,9 @@ fn routed_and_foreign_pods_cannot_forge_sources() {
     assert_eq!(attempts(&victim.addresses), [false; 4]);
     node.agent.kill();
     node.nft("delete table inet berth-sources");
+    if all_nodes_have_v2() {
+        assert!(cleanup::succeeds(cleanup::spawn(node, &["--stage=start"])));
+    }
     assert_eq!(attempts(&victim.addresses), [true; 4]);
 }
 

@@ -1,6 +1,7 @@
 //! NetworkPolicies, by real packets.
 
 pub mod cluster_cidr;
+pub mod flush;
 pub mod life;
 mod outage;
 pub mod reports;

@@ -32,6 +32,7 @@ repeat! {
     a_pod_cannot_borrow_an_address in crate::policy,
     only_forbidden_connections_end in crate::policy,
     verdicts_hold_on_every_way in crate::policy,
+    isolated_pods_fail_closed in crate::policy::flush,
     the_next_holder_inherits_nothing in crate::policy::life,
     denials_are_listed_with_their_pods in crate::policy::reports,
     overlay_pods in crate::policy::verdicts,

@@ -45,7 +45,7 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
         }
         Ok(())
     });
-    vec![filters]
+    vec![filters.on_damaged_tables()]
 }
 
 fn problems(policy: &Policy, findings: &mut Findings) -> Vec<Problem> {
@@ -95,7 +95,7 @@ impl Findings {
                     not use `flush ruleset`".into(),
             };
             let message = format!(
-                "the kernel lacks the NetworkPolicy filter of {}, so forbidden traffic may pass: {cause}",
+                "the kernel lacks the NetworkPolicy filter of {}, so allowed traffic may be dropped, or forbidden traffic may pass: {cause}",
                 format_pod_names(pods)
             );
             self.unfiltered =

@@ -98,6 +98,7 @@ pub fn write(parts: &'static Parts) -> Reconciler {
     });
     reconciler
         .at_least_every(USUAL_INTERVAL)
+        .on_damaged_tables()
         .on(Cause::Signal, parts.services.wants_table.subscribe())
         .on(Cause::Cluster, parts.services.changed.subscribe())
 }

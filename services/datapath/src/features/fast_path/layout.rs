@@ -11,6 +11,7 @@ use crate::kernel::bpf::{self, Pinned, c_structs, mapped};
 pub const CONFIG: Pinned<u32, ConfigValue> = Pinned::new("config");
 pub const PODS: Pinned<Ipv6Addr, PodValue> = Pinned::new("pods");
 pub const ROUTES: Pinned<Ipv6Addr, RouteValue> = Pinned::new("routes");
+pub const NODES: Pinned<Ipv6Addr, u32> = Pinned::new("nodes");
 pub const VERDICTS: Pinned<u32, u64> = Pinned::new("verdicts");
 pub const CONNECTIONS: Pinned<FlowKey, FlowValue> = Pinned::new("connections");
 pub const RECENT: Pinned<FlowKey, FlowValue> = Pinned::new("recent");
@@ -43,7 +44,7 @@ c_structs! {
         gateway: Ipv6Addr,
         subnet: Ipv6Addr,
         mask: Ipv6Addr,
-        unused: u32,
+        is_only_link: u32,
         mac: [u8; 6],
         link_mac: [u8; 6],
         address: Ipv6Addr,
@@ -164,6 +165,8 @@ pub struct Pod {
     pub egress: u64,
     pub gateway: Option<IpAddr>,
     pub subnet: IpNet,
+    /// True if the pod has no other interface through which it could send from this address.
+    pub is_only_link: bool,
 }
 
 /// How the eBPF programs send a packet to an overlay address on another node. Mirrors
@@ -208,7 +211,7 @@ impl Pod {
             gateway: self.gateway.map_or(Ipv6Addr::UNSPECIFIED, mapped),
             subnet: mapped(self.subnet.network()),
             mask: u128::MAX.unbounded_shl(host_bits.into()).into(),
-            unused: 0,
+            is_only_link: self.is_only_link.into(),
             mac: [0; 6],
             link_mac: self.link_mac.0,
             address: mapped(address),

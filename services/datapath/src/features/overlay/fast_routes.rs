@@ -1,19 +1,23 @@
 //! Maintains the eBPF map from overlay addresses to their nodes. The map mirrors the kernel's
 //! routes. Packets for an address that is not in the map use the kernel's routes instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path as FilePath;
 
 use super::plan::{Hop, Path};
-use crate::features::fast_path::layout::{self, ROUTES, RoutePath, RouteValue};
+use crate::features::fast_path::layout::{self, NODES, ROUTES, RoutePath, RouteValue};
 use crate::kernel::Kernel;
 use crate::kernel::bpf::{Map, mapped};
 use crate::{Error, Mac, Uplink};
 
+/// The key whose presence in the map `nodes` tells the programs that the map lists all nodes.
+const IS_COMPLETE: Ipv6Addr = Ipv6Addr::UNSPECIFIED;
+
 #[derive(Debug)]
 pub struct Routes {
     map: Map<Ipv6Addr, RouteValue>,
+    nodes: Map<Ipv6Addr, u32>,
     uplink: Uplink,
     /// Caches how tunnel packets reach each node address that has been looked up so far.
     tunnels: BTreeMap<IpAddr, RoutePath>,
@@ -23,10 +27,10 @@ impl Routes {
     /// Opens the pinned eBPF map of routes. Returns `None` if the fast path's programs are not
     /// loaded.
     pub fn open(bpf_dir: &FilePath, uplink: &Uplink) -> Option<Self> {
+        let folder = crate::features::fast_path::folder(bpf_dir);
         Some(Self {
-            map: ROUTES
-                .open(&crate::features::fast_path::folder(bpf_dir))
-                .ok()?,
+            map: ROUTES.open(&folder).ok()?,
+            nodes: NODES.open(&folder).ok()?,
             uplink: uplink.clone(),
             tunnels: BTreeMap::new(),
         })
@@ -52,6 +56,29 @@ impl Routes {
             }
             _ => self.map.remove(&key),
         }
+    }
+
+    /// Writes the addresses from which the programs accept tunnel packets. If `is_current` is
+    /// false, the map may know newer nodes than `endpoints` does, so this only adds addresses.
+    pub fn set_nodes(
+        &mut self,
+        endpoints: BTreeSet<IpAddr>,
+        is_current: bool,
+    ) -> Result<(), Error> {
+        let present = BTreeSet::from_iter(self.nodes.keys());
+        let mut wanted = BTreeSet::from_iter(endpoints.into_iter().map(mapped));
+        wanted.extend(is_current.then_some(IS_COMPLETE));
+        for key in present.difference(&wanted).filter(|_| is_current) {
+            self.nodes.remove(key)?;
+        }
+        // Insert in descending order, so that `IS_COMPLETE` comes last.
+        for key in wanted.iter().rev().filter(|key| !present.contains(key)) {
+            if self.nodes.insert(key, &0).is_err() {
+                // The map is full, so leave the check to nftables.
+                return self.nodes.remove(&IS_COMPLETE);
+            }
+        }
+        Ok(())
     }
 
     /// Removes the entries of all addresses for which `is_wanted` returns false.

@@ -1,6 +1,7 @@
 //! Builds the overlay's nftables table. The table keeps forged packets out of the tunnel, and makes
 //! the packets of NAT connections take the right path. This module does no I/O.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use crate::kernel::{MARK, octets};
 use crate::model::cluster::{ClusterState, Peer};
 use crate::pods::links::POD_GROUP;
 use crate::pods::netfilter::{DNAT, INVALID, NEW, POD_LINKS, REPLY};
+use crate::pods::service_source::{masquerade_avoiding, masquerade_datagrams};
 use crate::{PodRanges, Transport};
 
 /// The names of the IPv4 and IPv6 sets that hold the nodes' tunnel endpoint addresses.
@@ -23,6 +25,8 @@ const NODE_ADDRESSES: [&str; 2] = ["node_addresses4", "node_addresses6"];
 const STATICS: [&str; 2] = ["statics4", "statics6"];
 const STATIC_SENDERS: [&str; 2] = ["static_senders4", "static_senders6"];
 const FENCED_SENDERS: [&str; 2] = ["fenced_senders4", "fenced_senders6"];
+/// The name of the chain that masquerades a connection.
+const MASQUERADE: &str = "hide_source";
 const ETHERNET: u16 = 1;
 /// The kernel's route type `RTN_UNICAST`.
 const UNICAST: u32 = 1;
@@ -61,9 +65,36 @@ pub fn table(state: &ClusterState, plan: &Plan, port: u16) -> Table {
             Chain::regular("from_pod", from_pod(ranges, &to_port)),
             Chain::regular("from_tunnel", from_tunnel(has_fences)),
             Chain::regular("transit", plan.transit.prerouting(ranges)),
+            // Priority 99 makes this chain run just before kube-proxy's masquerading.
+            Chain::nat(
+                "datagram_ports",
+                Hook::Postrouting,
+                99,
+                vec![masquerade_datagrams(port)],
+            ),
             Chain::nat("postrouting", Hook::Postrouting, 110, source),
+            Chain::regular(MASQUERADE, masquerade(port)),
         ],
     }
+}
+
+/// Returns the addresses from which the nodes send their tunnel packets.
+pub fn endpoints(state: &ClusterState) -> BTreeSet<IpAddr> {
+    let nodes = state.nodes.values().filter(|peer| peer.vxlan_port != 0);
+    nodes
+        .filter_map(|peer| peer.addresses.first().copied())
+        .collect()
+}
+
+/// Builds the rules that masquerade a connection. A UDP flow normally keeps its source port, but
+/// must not keep the tunnel's, because [`from_pod`] would drop its answers.
+fn masquerade(port: u16) -> Vec<Rule> {
+    let from_port = Rule::from([
+        Field::Protocol.is(&[Transport::Udp as u8]),
+        Field::SourcePort.is(&port.to_be_bytes()),
+        masquerade_avoiding(port),
+    ]);
+    vec![from_port, Rule::from([Step::Masquerade])]
 }
 
 fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 4] {
@@ -75,10 +106,8 @@ fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 4] {
     };
     let is_meant = |address: &IpAddr| address.is_ipv6() == is_ipv6;
     let nodes = state.nodes.values().filter(|peer| peer.vxlan_port != 0);
-    let addresses = nodes
-        .clone()
-        .flat_map(|peer| peer.addresses.iter().copied());
-    let nodes = nodes.filter_map(|peer| peer.addresses.first().copied());
+    let addresses = nodes.flat_map(|peer| peer.addresses.iter().copied());
+    let nodes = endpoints(state).into_iter();
     let statics = || state.statics().filter(|(address, _)| is_meant(address));
     let senders = statics().filter_map(|(address, holder)| sender(address, holder));
     let key = Key::Address { is_ipv6 };
@@ -247,7 +276,8 @@ fn masquerades(ranges: &PodRanges) -> Vec<Rule> {
         for to_pod in ranges.matches(is_ipv6, Field::Destination { is_ipv6 }) {
             let mut steps = vec![Step::family(is_ipv6), to_pod];
             steps.extend(ranges.mismatches(is_ipv6, Field::Source { is_ipv6 }));
-            steps.extend([!Field::OutputName.is_named(POD_LINKS), Step::Masquerade]);
+            steps.push(!Field::OutputName.is_named(POD_LINKS));
+            steps.push(Step::Goto(MASQUERADE.into()));
             rules.push(steps.into());
         }
     }
@@ -259,7 +289,7 @@ fn masquerades(ranges: &PodRanges) -> Vec<Rule> {
         comes_from(DEVICE_GROUP),
         Field::ConnectionStatus.has_any(DNAT),
         !Field::OutputName.is_named(POD_LINKS),
-        Step::Masquerade,
+        Step::Goto(MASQUERADE.into()),
     ]);
     rules.push(passing);
     rules

@@ -47,7 +47,7 @@ pub struct Hop {
     pub link: u32,
     /// The other node's address on the underlying network, to which the packets are sent.
     pub node: IpAddr,
-    gateway: IpAddr,
+    pub gateway: IpAddr,
 }
 
 /// The next hops to one node: IPv4 at index 0 and IPv6 at index 1.

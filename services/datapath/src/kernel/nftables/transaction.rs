@@ -3,7 +3,7 @@
 use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE};
 
 use super::{Chain, Element, Hook, Rule, Set, Table, TableId};
-use crate::kernel::netlink::{Attributes, netfilter_message};
+use crate::kernel::netlink::{Attributes, SEQUENCE, netfilter_message};
 
 pub(super) const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 16;
@@ -22,6 +22,10 @@ const DELETE_ELEMENTS: u16 = 14;
 /// attribute.
 const ELEMENTS_PER_MESSAGE: usize = 500;
 
+/// The netlink sequence number of Berth's transactions. The kernel repeats it in the notification
+/// that ends a transaction, so the agent can tell its own changes from those of other programs.
+pub const OWN_SEQUENCE: [u8; 4] = *b"brth";
+
 #[derive(Debug, Default)]
 pub struct Transaction(Vec<u8>);
 
@@ -38,6 +42,7 @@ impl Transaction {
         // megabytes, and copying it would double the memory use.
         let mut batch = self.0;
         batch.splice(..0, marker(BATCH_BEGIN));
+        batch[SEQUENCE].copy_from_slice(&OWN_SEQUENCE);
         if commits {
             batch.extend(marker(BATCH_END));
         }
@@ -113,7 +118,7 @@ impl Transaction {
         let mut attributes = Attributes::new().text(3, &chain.name);
         if let Some((kind, hook, priority)) = &chain.base {
             let number = match hook {
-                Hook::Prerouting => 0,
+                Hook::Prerouting | Hook::ArpInput => 0,
                 Hook::Input | Hook::ArpOutput | Hook::Egress(_) => 1,
                 Hook::Forward => 2,
                 Hook::Output => 3,

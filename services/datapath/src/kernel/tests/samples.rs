@@ -151,9 +151,9 @@ fn routes() -> Vec<Sample> {
         route("fd00::/64", "fe80::1"),
         rule(Selector::FromMarked(parse("10.88.0.7/32"), Mark::with(8))),
         rule(Selector::To(parse("fd00::/64"))),
-        rule(Selector::SideLink {
-            is_ipv6: true,
-            mac: crate::Mac([0xbe, 0, 2, 3, 4, 0xff]),
+        rule(Selector::Input {
+            from: parse("::/0"),
+            link: crate::kernel::LinkName::new("bside00020304ff"),
             mark: Mark::with(8),
         }),
         Item::Address { link, address },

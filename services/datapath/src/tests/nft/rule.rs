@@ -148,6 +148,12 @@ impl Registers {
             }
             "immediate" => verdict(find(data, &[2, 2]).expect("a verdict")),
             _ if data.is_empty() => kind.into(),
+            "masq" => format!(
+                "masq to {}-{} flags {:#x}",
+                take(2),
+                take(3),
+                number(data, 1)
+            ),
             _ => panic!("add the expression {kind} to this printer"),
         }
     }

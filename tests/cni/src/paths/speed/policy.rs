@@ -337,6 +337,7 @@ fn load(world: &mut World, probe: &Probe) -> Duration {
     node.agent.stop();
     std::fs::remove_file(node.agent.state().join("policies")).expect("it was saved");
     node.nft("delete table inet berth-policy");
+    node.lift_guards();
     probe.until(true);
     let begun = Instant::now();
     node.restart_agent();

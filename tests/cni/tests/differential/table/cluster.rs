@@ -111,13 +111,7 @@ impl Cluster {
         let proxies = [1, 2].map(|number| {
             let host = machine(&world.outside, number);
             let proxy = KubeProxy::start(&host, &format!("node-{number}"), &flags);
-            // kube-proxy masquerades with any port from 1024 on. If it drew the tunnel's port, the
-            // overlay would drop the answer, as the manual says.
-            let options = [
-                "--overlay=vxlan",
-                "--vxlan-port=789",
-                "--replace-kube-proxy=off",
-            ];
+            let options = ["--overlay=vxlan", "--replace-kube-proxy=off"];
             world.join_overlay(host, &options);
             proxy
         });

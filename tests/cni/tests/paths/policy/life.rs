@@ -133,7 +133,8 @@ fn restarts_keep_the_rules() {
     });
     assert_eq!(lost, 0);
     world.nodes[1].nft("flush ruleset");
-    until_cut_off(&other, &db);
+    reaches(&web, &db);
+    assert_cut_off(&other, &db);
 
     let server = &mut world.cluster.members()[0];
     world

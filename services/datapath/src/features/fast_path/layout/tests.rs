@@ -21,6 +21,7 @@ fn pod(name: &str, subnet: IpNet) -> Pod {
         egress: SET + 1,
         gateway: subnet.addr().is_ipv4().then(|| parse("10.88.0.1")),
         subnet,
+        is_only_link: false,
     }
 }
 
@@ -67,6 +68,7 @@ fn the_types_match_the_object() {
     object.assert_matches(CONFIG);
     object.assert_matches(PODS);
     object.assert_matches(ROUTES);
+    object.assert_matches(NODES);
     object.assert_matches(VERDICTS);
     object.assert_matches(CONNECTIONS);
     object.assert_matches(RECENT);

@@ -4,8 +4,6 @@
 //! The chains use the same NAT priorities and masquerading mark as kube-proxy, because Berth's
 //! other nftables tables rely on those values.
 
-use std::ops::RangeInclusive;
-
 use ipnet::IpNet;
 
 use super::action::{MASQUERADE_UNLESS_POD, REFUSE};
@@ -13,12 +11,10 @@ use super::maps::{AddressSet, Class, Map};
 use crate::Transport;
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
 use crate::pods::netfilter::{DNAT, LOCAL, NEW, POD_LINKS, SIDE_LINKS, TERWAY_LINKS};
-use crate::pods::service_source::KUBE_PROXY_MARK;
+use crate::pods::service_source::{KUBE_PROXY_MARK, masquerade_datagrams};
 
 const DNAT_PRIORITY: i32 = -100;
 const SNAT_PRIORITY: i32 = 100;
-/// The lowest port that a program can bind without privileges.
-const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 /// The conntrack status bit that is set for all packets of a connection except the first.
 const CONFIRMED: u32 = 0x08;
 /// The chain for connections from this node and its pods.
@@ -87,39 +83,15 @@ pub fn chains(scope: &NatScope, service_cidrs: &[IpNet]) -> Vec<Chain> {
 }
 
 /// Builds the rules that masquerade marked connections with a random source port.
-///
-/// A UDP flow must not get the tunnel's port. The overlay drops a pod's datagrams to that port of a
-/// node, so the backend's answers would be lost. Flows from privileged ports need no such rule,
-/// because the kernel gives them another privileged port.
 fn masquerades(scope: &NatScope) -> Vec<Rule> {
-    let is_marked = Field::Mark.has_any(KUBE_PROXY_MARK);
-    // Remove the mark, or a tunnel's outer packet would inherit it and be masqueraded too.
-    let unmark = Step::RemoveMark(KUBE_PROXY_MARK);
-    let datagrams = scope.tunnel_port.map(|tunnel_port| {
-        let ports = unprivileged_ports_without(tunnel_port);
-        Rule::from([
-            is_marked.clone(),
-            Field::Protocol.is(&[Transport::Udp as u8]),
-            Step::Between(
-                Field::SourcePort,
-                FIRST_UNPRIVILEGED_PORT.to_be_bytes().into(),
-                u16::MAX.to_be_bytes().into(),
-            ),
-            unmark.clone(),
-            Step::MasqueradeRandomlyIn(*ports.start(), *ports.end()),
-        ])
-    });
-    let others = Rule::from([is_marked, unmark, Step::MasqueradeRandomly]);
+    let datagrams = scope.tunnel_port.map(masquerade_datagrams);
+    let others = Rule::from([
+        Field::Mark.has_any(KUBE_PROXY_MARK),
+        // Remove the mark, or a tunnel's outer packet would inherit it and be masqueraded too.
+        Step::RemoveMark(KUBE_PROXY_MARK),
+        Step::MasqueradeRandomly,
+    ]);
     datagrams.into_iter().chain([others]).collect()
-}
-
-/// Returns the unprivileged ports above `port` or those below it, whichever are more.
-fn unprivileged_ports_without(port: u16) -> RangeInclusive<u16> {
-    if port < FIRST_UNPRIVILEGED_PORT.midpoint(u16::MAX) {
-        FIRST_UNPRIVILEGED_PORT.max(port + 1)..=u16::MAX
-    } else {
-        FIRST_UNPRIVILEGED_PORT..=port - 1
-    }
 }
 
 /// Builds the rules that apply `verdict` to the packets of this node's pods.
