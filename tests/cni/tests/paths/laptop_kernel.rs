@@ -75,6 +75,8 @@ pub fn pods_start_without_inet_fib() {
     let node = &mut world.nodes[0];
     node.agent.kill();
     node.nft("flush table ip berth-sources; flush table ip6 berth-sources");
+    // The guard of `db` would drop the forged IPv4 packets too.
+    node.lift_guards();
     assert_eq!(
         forged_packets_arrive(&other, &db, &web),
         [true; 2],
