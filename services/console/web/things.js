@@ -79,6 +79,7 @@ function holder({ address, at }, answer, possible) {
     ENI: link("eni", allocation?.eni),
     Claim: described(link("claim", claim), answer.claim_description),
     "Used by the host": host,
+    "Withheld because": answer.withheld_reason,
     Since: time(since_wall_ms),
     Subnet: described(h("a", { href: subnet }, vswitch), answer.vswitch_description),
   });
