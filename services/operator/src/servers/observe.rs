@@ -158,11 +158,12 @@ impl Objects {
         };
         let mut with_servers = servers.iter().filter_map(|server| self.node(server.node()));
         let second = operators.get(1).and_then(|pod| pod.spec.as_ref());
-        // A disruption budget that the servers' StatefulSet does not own was created by the user or
-        // by another controller, so leave it alone.
+        // Leave a disruption budget alone if the user or another controller has created it. Berth's
+        // has the label, or is owned by the servers' StatefulSet.
         let is_foreign = self.budget.iter().any(|budget| {
             let mut owners = budget.owner_references().iter();
-            !owners.any(|owner| Some(&owner.uid) == self.set.metadata.uid.as_ref())
+            !crate::owned::is_marked(budget)
+                && !owners.any(|owner| Some(&owner.uid) == self.set.metadata.uid.as_ref())
         });
         Ok(Operators {
             size: scale
