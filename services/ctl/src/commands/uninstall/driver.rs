@@ -67,6 +67,10 @@ fn first_facts(inventory: Inventory, request: &Request<'_>) -> Result<Facts, Err
     let mut record = Record::describe(&inventory, stored.as_ref()).map_err(Error::Json)?;
     if let Some(image) = request.image {
         record.container.image = Some(image.to_owned());
+        // The annotation describes the installed image, and says nothing about this one.
+        if let Some(annotations) = &mut record.pod_metadata.annotations {
+            annotations.remove(super::ownership::VERSION_ANNOTATION);
+        }
     }
     Ok(Facts {
         purges: request.purges,
