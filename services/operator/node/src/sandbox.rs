@@ -173,7 +173,8 @@ async fn list<List: prost::Message + Default + 'static>(
 }
 
 /// Picks the pod's last sandbox. containerd also keeps stopped sandboxes for a while, and those may
-/// belong to an earlier pod with the same name. So the uid must match.
+/// belong to an earlier pod with the same name. So the uid must match. If the CNI call had no uid,
+/// returns a sandbox only if all sandboxes of that name belong to one pod.
 fn newest(
     extensions: impl Iterator<Item = (String, Extension)>,
     pod: &PolicyPod,
@@ -188,10 +189,14 @@ fn newest(
         let identity = &config.metadata;
         if identity.namespace == pod.namespace
             && identity.name == pod.name
-            && identity.uid == pod.uid
+            && (pod.uid.is_empty() || identity.uid == pod.uid)
         {
             sandboxes.push(sandbox);
         }
+    }
+    let uids = sandboxes.iter().map(|sandbox| &sandbox.config.metadata.uid);
+    if std::collections::BTreeSet::from_iter(uids).len() > 1 {
+        return Ok(None);
     }
     let attempt = |sandbox: &Sandbox| sandbox.config.metadata.attempt;
     Ok(sandboxes.into_iter().max_by_key(attempt))
