@@ -174,6 +174,7 @@ fn labels_are_known_during_the_add() {
             connections_to(&endpoint) == 0
         });
         assert_eq!(labels_of("uid-1"), None);
+        assert_eq!(labels_of(""), Some(vec![("app".into(), "old".into())]));
 
         node.signal_server(Signal::STOP);
         thread::scope(|scope| {
@@ -182,9 +183,11 @@ fn labels_are_known_during_the_add() {
                 connections_to(&endpoint) > 0
             });
             let labels = labels_of("uid-1");
+            let without_uid = labels_of("");
             let listed = cri.sandboxes();
             node.signal_server(Signal::CONT);
             assert_eq!(labels, Some(vec![("app".into(), "db".into())]));
+            assert_eq!(without_uid, None, "two pods have that name");
             assert_eq!(listed.expect("a list"), [earlier]);
             start.join().expect("no panic").expect("a sandbox");
         });
