@@ -28,7 +28,7 @@ const KUBELET_LABELS: [&str; 3] = [
     "io.kubernetes.pod.uid",
 ];
 
-/// What the kubelet told containerd about a pod, when it asked for the pod's sandbox.
+/// The description of a pod that the kubelet gave containerd when it requested the pod's sandbox.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Sandbox {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// For each server whose disk is stuck, how long a write has been pending. Clones share the same
-/// state.
+/// Maps each server whose disk is stuck to the time for which a write has been pending. All clones
+/// share the same map.
 #[derive(Clone, Debug, Default)]
 pub struct StuckDisks(Arc<Mutex<BTreeMap<MemberId, Duration>>>);
 

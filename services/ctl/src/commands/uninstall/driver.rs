@@ -23,7 +23,7 @@ pub trait Cluster {
     fn take(&mut self, step: &Step, facts: &Facts) -> Result<Answer, Error>;
 }
 
-/// What the user has asked for.
+/// The options with which the user has started the uninstall.
 pub struct Request<'a> {
     /// The namespace in which Berth is or was installed.
     pub namespace: &'a str,

@@ -25,7 +25,7 @@ pub struct Facts {
 /// loses this, so each of these steps must be safe to repeat.
 #[derive(Default)]
 pub struct Progress {
-    /// What running pods would lose. It is `None` until the cluster was inspected.
+    /// The features that running pods would lose. It is `None` until the cluster was inspected.
     pub dependants: Option<Dependants>,
     pub is_confirmed: bool,
     pub has_stored_record: bool,
@@ -89,7 +89,7 @@ pub enum Step {
     Done(Outcome),
 }
 
-/// What an uninstall is waiting for.
+/// The condition for which an uninstall is waiting.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Obstacle {
     Described(String),

@@ -21,7 +21,7 @@ pub(super) const OWN_ENIS: &str = "this cluster's ENIs";
 /// A periodic list whose last attempt failed.
 #[derive(Clone, Debug)]
 pub struct FailingList {
-    /// What the list contains, such as "the ENIs of VPC vpc-1".
+    /// A description of the list, such as "the ENIs of VPC vpc-1".
     pub subject: String,
     /// The error of the last attempt.
     pub error: Error,
