@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use crate::atomic_file;
 use crate::conf_dir::configurations;
 use crate::output::note;
 
@@ -44,20 +45,19 @@ pub fn remove_conflist(path: &Path) -> io::Result<()> {
 /// a copy of `next`. Simply deleting the conflist would break Multus. Multus selects the file once
 /// at startup, but reads it again for every pod.
 fn redirect(path: &Path, next: &Configuration) -> io::Result<()> {
-    let temporary = path.with_added_extension("new");
-    // Remove the temporary file of an interrupted run. If that fails, the next step reports the
-    // error.
-    drop(fs::remove_file(&temporary));
     if next.path.extension() == path.extension() {
-        symlink(next.path.file_name().unwrap_or_default(), &temporary)?;
+        // Remove the link of an interrupted run. If that fails, the next step reports the error.
+        let link = path.with_added_extension("new");
+        drop(fs::remove_file(&link));
+        symlink(next.path.file_name().unwrap_or_default(), &link)?;
+        fs::rename(&link, path)?;
     } else {
         // Wrap the single plugin's configuration in a list, because Multus expects a list in a
         // `.conflist` file.
         let plugin: Value = serde_json::from_str(&next.text)?;
         let list = json!({"cniVersion": plugin["cniVersion"], "name": plugin["name"], "plugins": [plugin]});
-        fs::write(&temporary, list.to_string())?;
+        atomic_file::write(path, 0o644, list.to_string())?;
     }
-    fs::rename(&temporary, path)?;
     note(&format!(
         "berth: Multus still names {}, so that file now stands for {}; delete it, and then restart Multus or change its clusterNetwork",
         path.display(),

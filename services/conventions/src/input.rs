@@ -10,7 +10,7 @@ mod pem;
 pub use pem::{CERTIFICATE, PRIVATE_KEY, pem_file};
 
 mod text;
-pub use text::{invisible_character_hint, text, text_file};
+pub use text::{invisible_character_hint, text, text_file, text_stream};
 
 /// Parses a reference to a Service into its namespace and name. The forms are "NAMESPACE/svc/NAME",
 /// "svc/NAMESPACE/NAME" and the Service's DNS name. Returns `None` for any other text.

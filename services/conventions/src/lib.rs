@@ -9,7 +9,9 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod annotations;
+pub mod atomic_file;
 pub mod beside;
+pub mod change_reason;
 pub mod conf_dir;
 pub mod conflist_removal;
 pub mod generated_claim;

@@ -2,87 +2,37 @@
 
 use std::time::Duration;
 
-/// The lowercase names of each time unit, and its length in nanoseconds. Months and years use their
-/// average calendar length.
-const UNITS: [(&[&str], u64); 10] = [
-    (&["ns", "nsec", "nanosecond"], 1),
-    (&["us", "µs", "μs", "usec", "microsecond"], 1_000),
-    (&["ms", "msec", "millisecond"], 1_000_000),
-    (&["s", "sec", "second"], 1_000_000_000),
-    (&["m", "min", "minute"], 60 * 1_000_000_000),
-    (&["h", "hr", "hour"], 3_600 * 1_000_000_000),
-    (&["d", "day"], 86_400 * 1_000_000_000),
-    (&["w", "wk", "week"], 7 * 86_400 * 1_000_000_000),
-    (&["month"], 2_630_016 * 1_000_000_000),
-    (&["y", "yr", "year"], 31_557_600 * 1_000_000_000),
-];
+use humantime::DurationError;
+
 const FORM: &str = "use a value such as 500ms, 30s, 5m, 2h or 1h 30m";
 
-/// Parses a duration such as `30s` or `1h 30m`. The error message explains what is wrong and gives
-/// examples of valid values.
+/// Parses a duration such as `30s` or `1h 30m`, in any letter case. The error message explains what
+/// is wrong and gives examples of valid values.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("{text:?} is not a valid duration; {FORM}");
-    let mut rest = text.trim();
-    if rest == "0" {
-        return Ok(Duration::ZERO);
+    // Some programs read "M" as months, but most users mean minutes.
+    if text
+        .split(|c: char| !c.is_alphabetic())
+        .any(|unit| unit == "M")
+    {
+        return Err(format!(
+            "{text:?}: the unit M could mean months or minutes (minutes are m or min); {FORM}"
+        ));
     }
-    let mut nanoseconds: u128 = 0;
-    while !rest.is_empty() {
-        let is_number = |c: char| c.is_ascii_digit() || c == '.';
-        let (number, after) = split(rest, is_number);
-        let (unit, after) = split(after.trim_start(), char::is_alphabetic);
-        if number.is_empty() {
-            return Err(invalid());
+    // humantime skips spaces inside a number, so it would read "1 30m" as 130 minutes.
+    let words = Vec::from_iter(text.split_whitespace());
+    let is_digit = |c: char| c.is_ascii_digit();
+    if (words.windows(2)).any(|pair| pair[0].ends_with(is_digit) && pair[1].starts_with(is_digit)) {
+        return Err(format!("{text:?} has a number without a unit; {FORM}"));
+    }
+    humantime::parse_duration(&text.trim().to_lowercase()).map_err(|error| match error {
+        DurationError::UnknownUnit { unit, value, .. } if unit.is_empty() => {
+            format!("{text:?} has no unit after {value}; {FORM}")
         }
-        if unit.is_empty() {
-            return Err(if after.is_empty() {
-                format!("{text:?} has no unit after {number}; {FORM}")
-            } else {
-                invalid()
-            });
+        DurationError::UnknownUnit { unit, .. } => {
+            format!("{text:?}: {unit:?} is not a unit of time; {FORM}")
         }
-        let length = unit_length(unit).map_err(|why| format!("{text:?}: {why}; {FORM}"))?;
-        let part = multiply_decimal(number, length).ok_or_else(invalid)?;
-        nanoseconds = nanoseconds.checked_add(part).ok_or_else(invalid)?;
-        rest = after.trim_start();
-    }
-    match nanoseconds {
-        _ if text.trim().is_empty() => Err(invalid()),
-        _ => { u64::try_from(nanoseconds / 1_000_000_000) }
-            .map(|seconds| Duration::new(seconds, (nanoseconds % 1_000_000_000) as u32))
-            .map_err(|_| invalid()),
-    }
-}
-
-/// Splits `text` before the first character for which `belongs` returns false.
-fn split(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
-    let end = text.find(|c| !belongs(c)).unwrap_or(text.len());
-    text.split_at(end)
-}
-
-fn unit_length(unit: &str) -> Result<u64, String> {
-    // Reject "M" as ambiguous: some programs read it as months, but most users mean minutes.
-    if unit == "M" {
-        return Err("the unit M could mean months or minutes (minutes are m or min)".to_owned());
-    }
-    let lower = unit.to_lowercase();
-    let singular = lower.strip_suffix('s').filter(|rest| rest.len() > 1);
-    let is_meant = |name: &str| name == lower || singular == Some(name);
-    let found = UNITS
-        .iter()
-        .find(|(names, _)| names.iter().any(|name| is_meant(name)));
-    let (_, length) = found.ok_or_else(|| format!("{unit:?} is not a unit of time"))?;
-    Ok(*length)
-}
-
-/// Multiplies a decimal number such as "1.5" by a unit's `length`, without floating-point rounding.
-/// Returns `None` if `number` is invalid or the result overflows.
-fn multiply_decimal(number: &str, length: u64) -> Option<u128> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let whole_ns = whole.parse::<u128>().ok()?.checked_mul(length.into())?;
-    let parts = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let fraction_ns = fraction.parse::<u128>().ok()?.checked_mul(length.into())? / parts;
-    whole_ns.checked_add(fraction_ns)
+        _ => format!("{text:?} is not a valid duration; {FORM}"),
+    })
 }
 
 #[cfg(test)]
@@ -123,6 +73,7 @@ mod tests {
             ("5M", "months or minutes"),
             ("5", "no unit"),
             ("1h 30", "no unit"),
+            ("1 30m", "without a unit"),
             ("", "not a valid duration"),
             ("ten", "not a valid duration"),
             ("-5s", "not a valid duration"),

@@ -4,6 +4,9 @@
 use std::io::{self, Read};
 use std::path::Path;
 
+use encoding_rs::UTF_8;
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
 /// The maximum size of a hand-written text file, in MiB. A larger file means that the user gave the
 /// wrong path, such as that of a log or a backup.
 const TEXT_MIB_MAX: u64 = 1;
@@ -28,22 +31,30 @@ pub(super) fn bounded_file(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Decodes bytes as UTF-8 or UTF-16, removes any byte order mark, and converts line endings to LF.
-/// For invalid UTF-8, the error includes the line number.
+/// Decodes bytes as UTF-8, or as UTF-16 if they begin with its byte order mark. Removes the mark,
+/// and converts line endings to LF. For invalid text, the error includes the line number.
 pub fn text(bytes: Vec<u8>) -> io::Result<String> {
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes)?,
-        [0xfe, 0xff, units @ ..] => utf16(units, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| {
-            let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-            let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
-            invalid_data(format!("line {line} is not UTF-8: save the file as UTF-8"))
-        })?,
-    };
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+    let (text, encoding, is_malformed) = UTF_8.decode(&bytes);
+    if is_malformed {
+        let valid = text.split(char::REPLACEMENT_CHARACTER).next();
+        let line = 1 + valid.unwrap_or_default().matches('\n').count();
+        let name = encoding.name();
+        return Err(invalid_data(format!(
+            "line {line} is not {name}: save the file as UTF-8"
+        )));
+    }
     // Also convert a lone CR, which was the line ending on classic Mac OS and still appears in some
     // exported files.
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// Wraps a stream so that it yields UTF-8. A byte order mark selects UTF-16, and is removed. Without
+/// a mark, the bytes pass unchanged.
+pub fn text_stream<R: Read>(stream: R) -> impl Read {
+    DecodeReaderBytesBuilder::new()
+        .utf8_passthru(true)
+        .strip_bom(true)
+        .build(stream)
 }
 
 /// Returns a hint to append to an error message if `line` contains a non-breaking space or an
@@ -60,18 +71,6 @@ pub fn invisible_character_hint(line: &str) -> &'static str {
         " (the line contains a non-breaking space or an invisible character, perhaps copied from a web page; retype it)"
     } else {
         ""
-    }
-}
-
-/// Decodes UTF-16 text, which PowerShell's `>` and Notepad's "Unicode" option produce.
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-    match String::from_utf16(&units) {
-        Ok(text) if rest.is_empty() => Ok(text),
-        _ => Err(invalid_data(
-            "the file is not valid UTF-16: save the file as UTF-8",
-        )),
     }
 }
 
@@ -104,6 +103,8 @@ mod tests {
         ];
         for bytes in saved {
             assert_eq!(text(bytes.clone()).expect("text"), CLEAN, "{bytes:?}");
+            let streamed = std::io::read_to_string(super::text_stream(&bytes[..])).expect("text");
+            assert_eq!(streamed.replace("\r\n", "\n").replace('\r', "\n"), CLEAN);
         }
     }
 
