@@ -8,11 +8,12 @@ mod presence;
 pub(crate) mod removal;
 
 use std::io::IsTerminal;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_client::{Client, Options, TlsFiles};
 use berth_conventions::output::note;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::LocalSet;
 
 use crate::error::{Error, failed};
@@ -164,7 +165,7 @@ impl Cluster {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use berth_client::Client;
@@ -11,6 +11,7 @@ use berth_proto::v1::{
     NetworkUpdate, NodeEndpoint, OpenSessionRequest, RenewSessionRequest, WatchNetworkRequest,
 };
 use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use prost::bytes::Bytes;
 use tokio::sync::{Semaphore, oneshot};
@@ -191,7 +192,7 @@ impl Watchers {
 }
 
 fn lock(seen: &Mutex<Received>) -> MutexGuard<'_, Received> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+    seen.lock()
 }
 
 /// Runs one node's watch, and resumes it whenever the stream ends. Returns only when a new stream

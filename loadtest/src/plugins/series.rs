@@ -89,7 +89,7 @@ mod tests {
 
     fn turn(script: &str, seconds: u64) -> (PluginSamples, u64, String) {
         // Another test's child would inherit the script while it is written, and then it could not be executed.
-        static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+        static ALONE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
         let _alone = ALONE.lock();
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join("plugin");

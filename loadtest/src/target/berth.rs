@@ -1,12 +1,13 @@
 //! A load target that sends ADDs over a single connection directly to the leader, as an agent does.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use berth_client::Channel;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{
     AllocateRequest, AllocateResponse, AttachmentKey, PodFact, PodIdentity, Refusal,
 };
+use parking_lot::Mutex;
 use prost::Message;
 
 use super::Target;
@@ -55,7 +56,7 @@ impl BerthAdd {
     /// keeps it from slowing the load down.
     pub(crate) fn into_book(self) -> AddressBook {
         let mut book = AddressBook::without_releases();
-        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut answers = self.answers.lock();
         for (number, addresses) in answers.drain(..) {
             book.record_add(&container_id(self.prepared.run, number), &addresses);
         }
@@ -89,7 +90,7 @@ impl Target for BerthAdd {
             })?;
         let given = answer.get_ref().addresses.iter();
         let addresses = given.map(|given| given.address.clone()).collect();
-        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut answers = self.answers.lock();
         answers.push((number, addresses));
         Ok(())
     }

@@ -4,13 +4,14 @@ mod admin;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use berth_proto::v1::admin_server::AdminServer;
 use berth_proto::v1::allocator_server::{Allocator, AllocatorServer};
 use berth_proto::v1::facts_server::{Facts, FactsServer};
 use berth_proto::v1::*;
 use futures::{Stream, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
@@ -79,7 +80,7 @@ impl Fake {
     }
 
     fn state(&self) -> MutexGuard<'_, FakeState> {
-        self.state.lock().expect("no panic")
+        self.state.lock()
     }
 }
 

@@ -9,19 +9,19 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use berth_address::parse;
 use berth_datapath::{ClusterSubnets, Error, Host, Overlay, PodRanges, Problem, Settings};
 use berth_proto::v1::{NetworkProblem, NodeEndpoint};
 use ipnet::IpNet;
+use parking_lot::{MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::kernel::links::Links;
-use crate::mutex::Mutex;
 use mirror::Mirror;
+use parking_lot::Mutex;
 use routes::Routes;
 
 /// How long an ADD waits for the servers' route update that places the pod's new address on this
@@ -276,11 +276,11 @@ impl Cluster {
     }
 
     pub fn mirror(&self) -> RwLockReadGuard<'_, Mirror> {
-        self.mirror.read().unwrap_or_else(PoisonError::into_inner)
+        self.mirror.read()
     }
 
     fn mirror_mut(&self) -> RwLockWriteGuard<'_, Mirror> {
-        self.mirror.write().unwrap_or_else(PoisonError::into_inner)
+        self.mirror.write()
     }
 
     pub fn routes(&self) -> MutexGuard<'_, Routes> {

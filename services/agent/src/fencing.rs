@@ -20,9 +20,9 @@ use tracing::warn;
 use crate::cluster::{Cluster, routes};
 use crate::features::peers;
 use crate::kernel::Kernel;
-use crate::mutex::Mutex;
 use crate::pods::Pods;
 use crate::session::Session;
+use parking_lot::Mutex;
 
 /// How often to probe unreachable nodes, and to check which of their pods' packets this node now
 /// drops.

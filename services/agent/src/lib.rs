@@ -47,7 +47,6 @@ mod watch;
 
 mod clock;
 mod journal;
-mod mutex;
 mod refusal;
 mod state_dir;
 

@@ -25,9 +25,9 @@ use crate::clock::boot_time_ms;
 use crate::features::Parts;
 use crate::features::bgp;
 use crate::features::health::is_note;
-use crate::mutex::Mutex;
 use crate::session::state::Authority;
 use crate::watch::Resource;
+use parking_lot::Mutex;
 
 /// The pause between attempts to listen on the metrics port.
 const PAUSE: Duration = Duration::from_secs(10);

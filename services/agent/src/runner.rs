@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use crate::mutex::Mutex;
+use parking_lot::Mutex;
 
 /// The default time between a reconciler's periodic rounds. If a reconciler has no periodic rounds,
 /// a failed round is also retried after this time.

@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock::boot_time_ms;
 use crate::kernel::links::Links;
-use crate::mutex::Mutex;
 use crate::pods::Pods;
 use crate::pods::drift::Drift;
 use crate::pods::inventory::{self, Inventory};
 use crate::pods::{namespaces, record};
 use crate::session::Session;
+use parking_lot::Mutex;
 
 /// The pause between scans of the node's network namespaces.
 const SCAN_EVERY: Duration = Duration::from_secs(1);

@@ -5,11 +5,12 @@ mod pair;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use berth_conventions::input::{CERTIFICATE, PRIVATE_KEY, pem_file};
 use futures::{Stream, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
@@ -233,9 +234,7 @@ impl Certificates {
     }
 
     fn state(&self) -> MutexGuard<'_, CertificatesState> {
-        // Ignore poisoning, because no code under this lock can leave the state half changed.
-        let state = self.shared.state.lock();
-        state.unwrap_or_else(PoisonError::into_inner)
+        self.shared.state.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 //! and trace context.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 
@@ -281,8 +282,7 @@ impl RouteFactory {
 
 impl Shared {
     fn known(&self) -> MutexGuard<'_, KnownRoutes> {
-        // Ignore poisoning, because no code under this lock can leave the state half changed.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

@@ -321,17 +321,15 @@ async fn open(
     client: &Client,
     list: &List,
 ) -> Result<(Feed, Streaming<FactsAck>), Error> {
-    let last = std::sync::Mutex::new(None);
+    let last = parking_lot::Mutex::new(None);
     let reports = || {
         let (feed, reports) = Feed::begin(source, list);
-        *last
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner) = Some(feed);
+        *last.lock() = Some(feed);
         reports
     };
     let acks = client.report_facts(reports).await?;
     let feed = last.into_inner();
-    match feed.unwrap_or_else(std::sync::PoisonError::into_inner) {
+    match feed {
         Some(feed) => Ok((feed, acks)),
         None => Err(Error::Option {
             option: "facts",

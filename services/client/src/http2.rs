@@ -6,7 +6,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use bytes::{BufMut, Bytes};
 use h2::{Ping, PingPong, Reason, RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body, Frame};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -192,8 +193,8 @@ impl Body for Incoming {
 }
 
 impl LastRead {
-    fn at(&self) -> std::sync::MutexGuard<'_, Instant> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn at(&self) -> parking_lot::MutexGuard<'_, Instant> {
+        self.0.lock()
     }
 
     /// Returns when the connection is dead. If the other side has been silent for `interval`, this

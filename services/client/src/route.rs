@@ -20,7 +20,7 @@ pub(crate) struct Route {
     /// The number of connections made so far. The lock is held while connecting, so that many
     /// concurrent calls share one new connection.
     connecting: Mutex<u64>,
-    connection: std::sync::Mutex<Option<Connection>>,
+    connection: parking_lot::Mutex<Option<Connection>>,
     /// True if the server has ever responded. Until it has, a broken connection may mean that it
     /// rejects our certificate.
     has_answered: AtomicBool,
@@ -66,7 +66,7 @@ impl Route {
             hosts: hosts.clone(),
             certificates: certificates.filter(|_| is_encrypted).cloned(),
             connecting: Mutex::new(0),
-            connection: std::sync::Mutex::new(None),
+            connection: parking_lot::Mutex::new(None),
             has_answered: AtomicBool::new(false),
         })
     }
@@ -181,9 +181,8 @@ impl Route {
         }
     }
 
-    fn connection(&self) -> std::sync::MutexGuard<'_, Option<Connection>> {
-        let connection = self.connection.lock();
-        connection.unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn connection(&self) -> parking_lot::MutexGuard<'_, Option<Connection>> {
+        self.connection.lock()
     }
 }
 

@@ -13,10 +13,11 @@ pub mod uplink;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::kernel::foreign::ForeignRule;
 use crate::kernel::monitor::Source;
@@ -155,7 +156,7 @@ impl<T> Cached<T> {
 /// Locks a mutex even if it is poisoned. That is safe here, because a panic cannot leave any of the
 /// protected values partly updated.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use berth_client::{Authorities, Certificates, PeerCertificate, Pem, explain_tls_failure};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
@@ -19,7 +20,7 @@ use std::fmt::Debug;
 use std::future::pending;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -219,7 +220,7 @@ impl Acceptor {
 
     fn current_material(&self) -> TlsMaterial {
         let pem = self.certificates.current();
-        let mut made = self.material.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.material.lock();
         if made.number != pem.number {
             match TlsMaterial::new(&pem, &self.provider) {
                 Ok(fresh) => *made = fresh,
@@ -254,7 +255,7 @@ impl Acceptor {
         };
         let address = from.map(|from| from.to_string()).unwrap_or_default();
         let name = who.map_or("unknown", String::as_str);
-        let mut said = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.logged.lock();
         said.retain(|_, at| at.elapsed() < LOG_INTERVAL);
         let line = format!("{name} at {address} {reason}");
         if said.len() < LOGGED_MAX && !said.contains_key(&line) {

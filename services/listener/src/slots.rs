@@ -1,9 +1,10 @@
 //! Limits the number of connections on a port. When the port is full, it closes the least recently
 //! used connection to make room for a new one.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Limits the number of connections on one port, and tracks which of them may be closed to make
@@ -67,8 +68,7 @@ impl Slots {
     }
 
     fn evictable(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<()>>> {
-        let evictable = self.evictable.lock();
-        evictable.unwrap_or_else(PoisonError::into_inner)
+        self.evictable.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 //! deleted while no watch was running.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use berth_proto::v1::facts_report::Report;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::key::Key;
 use crate::objects::{Name, Node, Object, Quantities};
@@ -69,7 +70,7 @@ impl Directory {
 /// Locks the map and ignores poisoning. That is safe because no code that holds the lock can leave
 /// the map half updated.
 fn lock(objects: &Shared) -> MutexGuard<'_, HashMap<Key, KnownObject>> {
-    objects.lock().unwrap_or_else(PoisonError::into_inner)
+    objects.lock()
 }
 
 // === impl Known ===

@@ -3,7 +3,9 @@
 //! the result.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::pod::Pod;
 use crate::selector::Selector;
@@ -25,7 +27,7 @@ impl LabelIndex {
         let Some((key, values)) = selector.required_label() else {
             return pods.values().cloned().collect();
         };
-        let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.0.lock();
         let by_value = keys.entry(key.to_owned()).or_insert_with(|| {
             let mut by_value = ByValue::new();
             pods.values()
@@ -43,7 +45,7 @@ impl LabelIndex {
     /// Updates the index when a pod is added, changed or removed. This must be called for every
     /// change to the namespace's pods.
     pub fn replace(&mut self, before: Option<&Arc<Pod>>, after: Option<&Arc<Pod>>) {
-        let keys = self.0.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.0.get_mut();
         keys.retain(|key, by_value| {
             before
                 .into_iter()

@@ -1,9 +1,10 @@
 //! Combines all NetworkPolicies that select a pod into that pod's rules.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use berth_proto::v1::{AddressBlocks, PeerRule, PortRange, peer_rule};
+use parking_lot::Mutex;
 
 use crate::pod::Pod;
 use crate::pod_policy::{RuleGroup, Rules};
@@ -117,7 +118,7 @@ impl<'a> Selection<'a> {
             }
         }
         let cache_mutex = &policy.groups[self.direction as usize].0;
-        let mut cache = cache_mutex.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = cache_mutex.lock();
         if let Some(group) = cache.get(&variant).and_then(Weak::upgrade) {
             return group;
         }

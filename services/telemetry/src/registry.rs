@@ -1,8 +1,9 @@
 //! The registry of a program's metrics, which encodes them for a Prometheus scrape.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::encoding::EncodeMetric;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry;
@@ -69,8 +70,7 @@ impl Registry {
     }
 
     fn lock(&self) -> MutexGuard<'_, registry::Registry> {
-        // Ignore poisoning, because a panic during registration only leaves that metric out.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -25,10 +25,11 @@ use crate::state_machine::StateMachine;
 use crate::transport::Transport;
 use event::{Event, Sink};
 use handle::{Handle, Shared};
+use parking_lot::Mutex;
 use source::SnapshotSource;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 
 /// The components that [`run`] needs to start a replica.

@@ -5,8 +5,9 @@ use crate::log_store::{
     Batch, Entry, Error, HardState, Loaded, LogStore, Membership, SnapshotMeta,
 };
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// An in-memory log store that never loses a write. Clones share the same content, so a test can
 /// restart a replica on a clone.
@@ -165,7 +166,7 @@ impl Memory {
     }
 
     fn with<R>(&self, work: impl FnOnce(&mut Content) -> R) -> R {
-        work(&mut self.content.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.content.lock())
     }
 }
 

@@ -5,13 +5,14 @@ mod record;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use berth_testkit::namespace::Namespace;
 use berth_testkit::polling::wait_within;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::chain::Pod;
 pub use record::{Answer, Record};
@@ -190,6 +191,5 @@ fn socket(port: u16) -> UdpSocket {
 }
 
 fn locked(record: &Mutex<Record>) -> MutexGuard<'_, Record> {
-    // A number is written at a time, so a poisoned record is whole.
-    record.lock().unwrap_or_else(PoisonError::into_inner)
+    record.lock()
 }

@@ -4,9 +4,10 @@ use std::io;
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tempfile::TempDir;
 
 use crate::admin::until;
@@ -88,7 +89,7 @@ impl Drop for Late {
 
 impl Door {
     fn state(&self) -> MutexGuard<'_, LateState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn serve(&self, listener: &UnixListener, socket: &Path) {
@@ -96,10 +97,7 @@ impl Door {
             let mut state = self.state();
             state.callers += 1;
             while !state.is_open && !state.is_over {
-                state = self
-                    .changed
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner);
+                self.changed.wait(&mut state);
             }
             if state.is_over {
                 return;

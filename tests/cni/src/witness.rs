@@ -3,8 +3,8 @@
 use std::io::IoSliceMut;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use nix::sys::socket::{
     recvmsg, send, setsockopt, socket, sockopt,
 };
 use nix::sys::time::{TimeSpec, TimeVal, TimeValLike};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::admin::until;
 use crate::voices::{Mac, Voice};
@@ -103,7 +104,7 @@ impl Drop for Witness {
 
 impl Shared {
     fn voices(&self) -> MutexGuard<'_, Vec<Voice>> {
-        self.voices.lock().unwrap_or_else(PoisonError::into_inner)
+        self.voices.lock()
     }
 }
 

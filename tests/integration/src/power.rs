@@ -18,11 +18,12 @@ use crate::run::{Folder, try_fetch};
 use berth_testkit::polling::{PATIENCE, wait_within};
 use berth_testkit::random::Random;
 use disk::{Event, Mounted, RecordingDisk, write_survivor};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// When each call began and was answered, on the disks' clock.
@@ -83,7 +84,7 @@ impl Recording {
             let (clock, moments) = (Arc::clone(&clock), Arc::clone(&moments));
             Recorder::telling(Box::new(move |id, is_answer| {
                 let at = clock.fetch_add(1, Ordering::SeqCst);
-                let mut moments = moments.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut moments = moments.lock();
                 if is_answer {
                     moments.answered.insert(id, at)
                 } else {
@@ -98,10 +99,7 @@ impl Recording {
         let load = Load::start(clients, seed, recorder);
         let ready = clock.load(Ordering::SeqCst);
         let end = 1 + ground.until("the end of the recording", || {
-            let moments = moments
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone();
+            let moments = moments.lock().clone();
             last_moment(load.recorder(), &moments, &disks)
         });
         let record = load.finish();
@@ -110,10 +108,7 @@ impl Recording {
             .into_iter()
             .map(RecordingDisk::finish_with_moments)
             .collect();
-        let moments = moments
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let moments = moments.lock().clone();
         let setup = setup.clone();
         Self {
             disks,

@@ -3,13 +3,14 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use berth_proto::v1::checks_server::ChecksServer;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::facts_server::{Facts, FactsServer};
 use berth_proto::v1::{FactsAck, FactsBegin, FactsReport, PodFact};
 use futures::Stream;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -110,7 +111,7 @@ impl Drop for Sink {
 
 impl Memory {
     fn state(&self) -> MutexGuard<'_, SinkState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The stream's number, if it may speak.

@@ -1,11 +1,12 @@
 //! Says what is wrong, as Berth's servers do.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use berth_proto::v1::checks_server::Checks;
 use berth_proto::v1::*;
 use futures::Stream;
+use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
 /// What the servers say. Clones say the same.
@@ -18,11 +19,11 @@ pub struct Troubles {
 impl Troubles {
     /// From now on.
     pub fn are(&self, troubles: Vec<Trouble>) {
-        *self.troubles.lock().unwrap_or_else(PoisonError::into_inner) = troubles;
+        *self.troubles.lock() = troubles;
     }
 
     pub fn set_former_holders(&self, pods: Vec<FormerHolder>) {
-        *self.former_holders.lock().expect("no panic") = pods;
+        *self.former_holders.lock() = pods;
     }
 }
 
@@ -39,11 +40,7 @@ impl Checks for Troubles {
         &self,
         _: Request<ListTroublesRequest>,
     ) -> Result<Response<ListTroublesResponse>, Status> {
-        let troubles = self
-            .troubles
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let troubles = self.troubles.lock().clone();
         Ok(Response::new(ListTroublesResponse {
             troubles,
             ..Default::default()
@@ -54,7 +51,7 @@ impl Checks for Troubles {
         &self,
         _: Request<ListFormerHoldersRequest>,
     ) -> Result<Response<ListFormerHoldersResponse>, Status> {
-        let pods = self.former_holders.lock().expect("no panic").clone();
+        let pods = self.former_holders.lock().clone();
         Ok(Response::new(ListFormerHoldersResponse { pods }))
     }
 

@@ -24,9 +24,10 @@ use berth_cloud_sim::{FaultPlan, Request, Simulator};
 use berth_testkit_core::random::Random;
 use berthd_allocator::cloud::{ORPHAN_AFTER_MS, OnAnswer, Provision};
 use forgotten::Forgotten;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Where everything is.
 pub const REGION: &str = "cn-hangzhou";
@@ -233,8 +234,8 @@ impl Cloud {
     }
 }
 
-fn lock(asked: &Asked) -> std::sync::MutexGuard<'_, Vec<Sent>> {
-    asked.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(asked: &Asked) -> parking_lot::MutexGuard<'_, Vec<Sent>> {
+    asked.lock()
 }
 
 fn error(call: &Call, cause: Cause) -> Error {

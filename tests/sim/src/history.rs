@@ -6,9 +6,10 @@ use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::Revision;
 use berth_testkit_core::random::Random;
 use berthd_replica::history::{Chains, Feeder, Message, Progress};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The committed event groups, which stand in for the content of every member's history.
 #[derive(Debug, Default)]
@@ -50,7 +51,7 @@ impl Committed {
     }
 
     pub fn groups(&self) -> MutexGuard<'_, BTreeMap<Revision, EventGroup>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -15,12 +15,13 @@ use berthd_leader::engine::components::{Components, Environment, Raft};
 use berthd_leader::{Backend, Disk, named_addresses};
 use berthd_replica::history;
 use berthd_replica::machine::{Handle, LedgerMachine};
+use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, LocalSet};
@@ -121,10 +122,7 @@ impl Server {
                 },
                 wall: Arc::new(move || wall.load(Ordering::Relaxed)),
                 aside: Arc::new(move |work| {
-                    later
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .push_back(work);
+                    later.lock().push_back(work);
                 }),
                 raft,
                 feeder,
@@ -218,7 +216,7 @@ impl Server {
 
     /// Work aside that is done by now; the frozen copies that it reads grow old meanwhile.
     pub fn work_aside(&mut self, now: u64, mut moments: impl FnMut() -> u64) {
-        let new = std::mem::take(&mut *self.aside.lock().unwrap_or_else(PoisonError::into_inner));
+        let new = std::mem::take(&mut *self.aside.lock());
         for work in new {
             self.working.push_back((now + moments(), work));
         }

@@ -5,9 +5,9 @@ use crate::plan::Plan;
 use crate::run::{Broken, Ground, Report};
 use crate::world::Violation;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 /// What became of a seed.
 #[derive(Clone, Debug)]
@@ -88,7 +88,7 @@ pub fn run(
                         return;
                     }
                     let outcome = checked(ground, seed, &plan(seed));
-                    let goes_on = done.lock().unwrap_or_else(PoisonError::into_inner)(outcome);
+                    let goes_on = done.lock()(outcome);
                     if !goes_on {
                         next.store(seeds.end, Ordering::Relaxed);
                     }

@@ -27,12 +27,12 @@ use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::features::bgp::Bgp;
 use crate::kernel::Kernel;
-use crate::mutex::Mutex;
 use crate::pods::Pods;
 use crate::runner::{Cause, Reconciler};
 use crate::session::Session;
 use crate::watch::Streams;
 use defender::Defender;
+use parking_lot::Mutex;
 use round::Rounds;
 
 /// The agent's components that the announcer reads and updates.

@@ -21,7 +21,7 @@ use ipnet::IpNet;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::time::timeout;
 
-use crate::mutex::Mutex;
+use parking_lot::Mutex;
 
 /// How long to wait for the BGP speaker to stop. The limit is needed because a router may have
 /// stopped reading from its connection.

@@ -33,9 +33,9 @@ use self::demand::Usage;
 use super::Parts;
 use crate::clock::boot_time_ms;
 use crate::journal::{self, Journal};
-use crate::mutex::Mutex;
 use crate::pods::record;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
+use parking_lot::Mutex;
 
 pub struct EgressClaims {
     node: String,

@@ -29,11 +29,11 @@ use super::Parts;
 use super::policy::{Policy, report};
 use crate::clock::{boot_time_ms, wall_ms};
 use crate::kernel::links::Links;
-use crate::mutex::Mutex;
 use crate::pods::record::Key;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 use export::spool::Spool;
 use offset::ClockOffset;
+use parking_lot::Mutex;
 use search::{LATE_MS, Search};
 use store::{Compactor, Store};
 

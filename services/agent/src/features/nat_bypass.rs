@@ -8,8 +8,8 @@ use berth_datapath::nat_bypass::{NatBypass, Scope};
 use berth_datapath::{Host, Node, Topic};
 
 use super::Parts;
-use crate::mutex::Mutex;
 use crate::runner::{Cause, Reconciler};
+use parking_lot::Mutex;
 
 /// How often the NAT bypass is checked. A round is cheap, because the expensive analysis of the NAT
 /// rules runs on its own, slower schedule. Each round also renews the bypass's lease of 3 s.

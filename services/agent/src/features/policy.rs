@@ -24,9 +24,9 @@ use tracing::{info, warn};
 use crate::clock::boot_time_ms;
 use crate::journal;
 use crate::kernel::links::Links;
-use crate::mutex::Mutex;
 use crate::pods::Pods;
 use lookup::Lookup;
+use parking_lot::Mutex;
 pub(super) use upkeep::reconcilers;
 
 /// When the node opens its stream of policy updates, it lists the pods that its rules currently

@@ -26,9 +26,9 @@ use crate::Arguments;
 use crate::arguments::ReplaceKubeProxy;
 use crate::clock::boot_time_ms;
 use crate::kernel::links::Links;
-use crate::mutex::Mutex;
 use crate::watch::{Batch, Streams};
 use health_ports::SharedHealth;
+use parking_lot::Mutex;
 use saved::Saved;
 
 pub struct Services {

@@ -13,9 +13,9 @@ use tracing::{info, warn};
 use super::report::Survey;
 use crate::clock::boot_time_ms;
 use crate::features::Parts;
-use crate::mutex::Mutex;
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
+use parking_lot::Mutex;
 
 /// The timeout for sending the node's report, which the servers write in a single Raft commit.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);

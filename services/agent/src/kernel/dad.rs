@@ -10,8 +10,8 @@ use tracing::{debug, info};
 
 use crate::clock::boot_time_ms;
 use crate::kernel::neighbour::{self, Probe};
-use crate::mutex::Mutex;
 use crate::session::Session;
+use parking_lot::Mutex;
 
 /// A warm (pre-allocated) address is probed again once its last probe is this old. The age is
 /// checked at each session renewal.

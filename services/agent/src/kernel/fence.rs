@@ -16,9 +16,9 @@ use berth_datapath::{Fence as Rules, ProxyFence, Side};
 use nix::net::if_::if_nametoindex;
 use tracing::{debug, info, warn};
 
-use crate::mutex::Mutex;
 use crate::pods::record::Key;
 use crate::pods::sandbox::{Sandbox, inside};
+use parking_lot::Mutex;
 
 /// The fences of all pods on this node. A fence is a set of nftables rules that block a pod's
 /// static address unless the agent keeps renewing its lease.

@@ -17,8 +17,8 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::clock::boot_time_ms;
-use crate::mutex::Mutex;
 use crate::pods::record::Key;
+use parking_lot::Mutex;
 
 /// How long to keep reporting that a cloud network interface (ENI) is missing, after a pod last
 /// needed it. By then the servers have checked with the cloud, and have stopped using that ENI.

@@ -11,12 +11,12 @@ use berth_proto::v1::{AddressDifference, AttachmentKey};
 use prost::Message;
 
 use crate::clock::boot_time_ms;
-use crate::mutex::Mutex;
 use crate::pods::Pods;
 use crate::pods::attachments::Attachments;
 use crate::pods::inventory::Inventory;
 use crate::pods::record::{Allocation, Key};
 use crate::pods::sandbox::InterfaceAddresses;
+use parking_lot::Mutex;
 
 /// How long a pod's actual addresses must differ from its allocated ones before that is reported.
 /// The delay hides harmless cases, such as a plugin that removes an address just before its DEL. It

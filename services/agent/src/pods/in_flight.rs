@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use tokio::task::AbortHandle;
 
-use crate::mutex::Mutex;
 use crate::pods::record::Key;
+use parking_lot::Mutex;
 
 /// The ADDs that are still running, numbered in order of arrival.
 #[derive(Clone, Debug, Default)]

@@ -10,9 +10,9 @@ use std::net::IpAddr;
 
 use berth_proto::v1::{AbsentSandbox, AttachmentKey, NodeAllocation};
 
-use crate::mutex::Mutex;
 use crate::pods::namespaces;
 use crate::pods::record::Key;
+use parking_lot::Mutex;
 
 /// The shortest container ID that is searched for in cgroup paths. Real IDs have 64 digits, and a
 /// short one could match by accident.

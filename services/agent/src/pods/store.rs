@@ -7,10 +7,11 @@ mod migrate;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard};
 
 use berth_datapath::{Attachment as Link, Owner};
+use parking_lot::MutexGuard;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
@@ -18,8 +19,8 @@ use super::attachments::Attachments;
 use super::record::Record;
 use super::sandbox::Sandbox;
 use crate::journal::Journal;
-use crate::mutex::Mutex;
 use format::{Contents, Header};
+use parking_lot::Mutex;
 
 /// The journal's file name. Older agents read their sandboxes from the same file. So after a
 /// rollback, they can still find the pods whose static addresses need lease renewals.

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::journal;
-use crate::mutex::Mutex;
+use parking_lot::Mutex;
 
 /// The name of the file in the state folder that stores the newest revision of the servers'
 /// database (the ledger) that this node has seen.

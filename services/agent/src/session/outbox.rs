@@ -15,10 +15,10 @@ use prost::Message;
 use tokio::sync::watch;
 
 use crate::journal::Journal;
-use crate::mutex::Mutex;
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key, Record, addresses};
 use crate::pods::sandbox::Sandbox;
+use parking_lot::Mutex;
 
 /// The maximum number of queued requests, which is twice the number of pods on the largest node. An
 /// unlimited queue could fill the disk.

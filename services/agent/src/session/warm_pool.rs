@@ -20,9 +20,9 @@ use tracing::warn;
 
 use crate::clock::boot_time_ms;
 use crate::journal::Journal;
-use crate::mutex::Mutex;
 use inventory::Inventory;
 pub use inventory::List;
+use parking_lot::Mutex;
 pub use terms::VSWITCH_ANNOTATION;
 
 /// The warm (pre-allocated) addresses that the servers have lent to this node. Always lock

@@ -5,7 +5,7 @@ use berth_conventions::reason::Reason;
 use berth_datapath::Problem;
 
 use crate::clock::boot_time_ms;
-use crate::mutex::Mutex;
+use parking_lot::Mutex;
 
 /// The maximum age at which streamed data still counts as current. In a healthy cluster, the age
 /// stays below half of this.

@@ -2,11 +2,12 @@
 //! been sent yet.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{FactsBegin, FactsHeartbeat, FactsReport, NetworkPolicyMode};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -302,8 +303,7 @@ impl List {
     }
 
     fn state(&self) -> MutexGuard<'_, ListState> {
-        // Ignore poisoning, because no code under this lock can leave the state half changed.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The facts source against a server that keeps what it is told.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use berth_client::{Client, FactsSource, Options, PolicyReporting};
@@ -9,6 +9,7 @@ use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::facts_server::{Facts, FactsServer};
 use berth_proto::v1::*;
 use futures::Stream;
+use parking_lot::Mutex;
 use prost::Message;
 use std::pin::Pin;
 use tokio::net::TcpListener;
@@ -53,7 +54,7 @@ impl Facts for Listener {
         request: Request<Streaming<FactsReport>>,
     ) -> Result<Response<Self::ReportStream>, Status> {
         let number = {
-            let mut streams = self.streams.lock().expect("no panic");
+            let mut streams = self.streams.lock();
             *streams += 1;
             *streams
         };
@@ -72,7 +73,7 @@ impl Facts for Listener {
                         if listener.lacks_services.load(Ordering::SeqCst) && matches!(report.report, Some(Report::Service(_) | Report::EndpointSlice(_))) {
                             return drop(acks.send(Err(empty_report())));
                         }
-                        listener.heard.lock().expect("no panic").push((number, report));
+                        listener.heard.lock().push((number, report));
                         if listener.acknowledges && acks.send(Ok(FactsAck { version, clock_ms: 0 })).is_err() {
                             return;
                         }
@@ -146,7 +147,7 @@ fn a_lost_stream_is_begun_again() {
         listener.ended.send_replace(1);
         session.report(pod("web-2", false));
         session.settled(PATIENCE).await.expect("settled");
-        let heard = listener.heard.lock().expect("no panic");
+        let heard = listener.heard.lock();
         let first = words(&heard, 1);
         let changed = ["begin blue/test", "web-0", "synced", "web-1", "-web-0"];
         assert_eq!(first[..5], changed, "{first:?}");
@@ -174,7 +175,7 @@ fn silence_is_not_settled() {
     story(async {
         let (listener, client) = listen(false).await;
         let session = FactsSource::new("blue", "test").start(client, []);
-        let heard = || words(&listener.heard.lock().expect("no panic"), 1).len();
+        let heard = || words(&listener.heard.lock(), 1).len();
         until("the beginning and the list's end", || heard() >= 2).await;
         let unsettled = session.settled(Duration::from_millis(500)).await;
         assert!(unsettled.is_err());
@@ -193,7 +194,7 @@ fn only_news_is_sent() {
         session.report(pod("web-1", false));
         session.settled(PATIENCE).await.expect("settled");
         session.end(PATIENCE).await;
-        let heard = listener.heard.lock().expect("no panic");
+        let heard = listener.heard.lock();
         assert_eq!(
             words(&heard, 1),
             ["begin blue/test", "web-0", "synced", "web-1"]
@@ -217,7 +218,7 @@ fn a_token_decides_which_epoch_is_newer() {
             session.settled(PATIENCE).await.expect("settled");
             session.end(PATIENCE).await;
         }
-        let heard = listener.heard.lock().expect("no panic");
+        let heard = listener.heard.lock();
         let epochs = heard.iter().filter_map(|(_, report)| match &report.report {
             Some(Report::Begin(begin)) => Some(begin.epoch),
             _ => None,
@@ -255,9 +256,9 @@ fn an_old_leader_gets_no_policies() {
         session.settled(PATIENCE).await.expect("settled");
         listener.is_old.store(false, Ordering::SeqCst);
         listener.ended.send_replace(2);
-        let is_whole = || words(&listener.heard.lock().expect("no panic"), 3).len() >= 6;
+        let is_whole = || words(&listener.heard.lock(), 3).len() >= 6;
         until("a third stream", is_whole).await;
-        let heard = listener.heard.lock().expect("no panic");
+        let heard = listener.heard.lock();
         let without = ["begin blue/test", "web-0", "synced", "web-1"];
         assert_eq!(words(&heard, 2), without);
         let with = ["begin Audit", "allow", "deny", "web-0", "web-1", "synced"];
@@ -304,7 +305,7 @@ fn an_old_leader_gets_no_services() {
             session.report(service("cache", false));
             session.report(pod("web-1", false));
             session.settled(PATIENCE).await.expect("settled");
-            let heard = listener.heard.lock().expect("no panic");
+            let heard = listener.heard.lock();
             assert_eq!(words(&heard, stream).join(","), format!("{expected},web-1"));
         }
     });

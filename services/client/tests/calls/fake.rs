@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use berth_proto::v1::admin_server::AdminServer;
 use berth_proto::v1::allocator_server::{Allocator, AllocatorServer};
 use berth_proto::v1::*;
 use futures::StreamExt;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, UnixListener};
@@ -167,8 +168,8 @@ impl Heart {
         })))
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, FakeState> {
-        self.0.lock().expect("no panic")
+    fn state(&self) -> parking_lot::MutexGuard<'_, FakeState> {
+        self.0.lock()
     }
 
     fn server(&self) -> tonic::transport::server::Router {

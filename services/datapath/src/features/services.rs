@@ -41,11 +41,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use aya::programs::links::FdLink;
 use berth_conventions::reason::Reason;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::kernel::conntrack::TCP;
 use crate::kernel::tcp_sockets::{self, LISTEN, Port};
@@ -325,9 +325,7 @@ impl Services {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // It is safe to ignore a poisoned lock. The in-memory table is updated after each frontend
-        // is written, so a panic leaves all other frontends consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

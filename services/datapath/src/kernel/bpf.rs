@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::{fmt, fs, io, thread};
 
 use aya::maps::{HashMap, Map as AnyMap, MapData, MapError, PerCpuArray};
 use aya::programs::{Program, ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader};
+use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, chroot, setrlimit};
 use rustix::thread::UnshareFlags;
 use tracing::{debug, info};
@@ -54,11 +54,11 @@ pub struct Map<K: Layout, V: Layout> {
 
 /// Returns, for each eBPF map, how many entries did not fit into it since the last call.
 pub fn take_refused_entries() -> BTreeMap<&'static str, u64> {
-    std::mem::take(&mut REFUSED.lock().unwrap_or_else(PoisonError::into_inner))
+    std::mem::take(&mut REFUSED.lock())
 }
 
 pub fn count_refused_entry(map: &'static str) {
-    let mut refused = REFUSED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut refused = REFUSED.lock();
     *refused.entry(map).or_default() += 1;
 }
 

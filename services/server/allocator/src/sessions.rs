@@ -48,11 +48,12 @@ use berth_domain::id::{
 use berth_domain::row::{Node, Session};
 use berthd_replica::failure::Failure;
 use bridges::Bridges;
+use parking_lot::{Mutex, MutexGuard};
 use state::SessionsState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The retry delay for a renewal that arrives while the session's expiry is being proposed. The
 /// ledger will have decided by then.
@@ -347,7 +348,7 @@ impl Sessions {
     }
 
     fn bridges(&self) -> MutexGuard<'_, Bridges> {
-        self.bridges.lock().unwrap_or_else(PoisonError::into_inner)
+        self.bridges.lock()
     }
 
     /// Asks the agents to return the selected addresses, which were lent to them. For a while,
@@ -376,9 +377,7 @@ impl Sessions {
     }
 
     fn state(&self) -> MutexGuard<'_, SessionsState> {
-        // Ignore poisoning. No code panics between two related writes, so the state is still
-        // consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

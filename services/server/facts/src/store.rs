@@ -46,12 +46,13 @@ use berth_proto::v1::facts_report::Report;
 use berthd_replica::failure::Failure;
 use list::{List, NamedPod};
 use observed::Observed;
+use parking_lot::{Mutex, MutexGuard};
 use policies::Journal;
 use reporters::Expectation;
 use services::Services;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The default age after which the reported Kubernetes state is too stale to base decisions on.
@@ -566,12 +567,7 @@ impl Facts {
     }
 
     fn state(&self) -> MutexGuard<'_, FactsState> {
-        // Ignore lock poisoning. No code under this lock can panic between two related writes, so
-        // the state is always consistent.
-        self.inner
-            .state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.inner.state.lock()
     }
 }
 

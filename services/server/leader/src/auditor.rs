@@ -15,9 +15,10 @@ use berthd_facts::audit::{Audit, Finding, Gap, Kind, PodKey, Sighting};
 use berthd_replica::failure::Failure;
 use berthd_replica::feed::Applied;
 use berthd_replica::request::{Allocate, proposal};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{OwnedMutexGuard, broadcast};
@@ -321,8 +322,7 @@ impl Auditor {
 
     pub(crate) fn state(&self) -> MutexGuard<'_, Shared> {
         let term = self.reads.role().term;
-        // A poisoned lock is safe to use, because each field is replaced as a whole.
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.shared.lock();
         if shared.term < term {
             *shared = Shared {
                 is_running: shared.is_running,

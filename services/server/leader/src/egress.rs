@@ -29,8 +29,9 @@ use berthd_replica::history::blocking;
 use berthd_replica::journal::LedgerClock;
 use berthd_replica::request::Allocated;
 use berthd_replica::versions::server_proposal;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -346,7 +347,7 @@ impl EgressController {
     fn reports(&self) -> MutexGuard<'_, Reports> {
         let reads = &self.admission.reads;
         let term = reads.role().term;
-        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.reports.lock();
         if reports.term != term {
             *reports = Reports {
                 term,

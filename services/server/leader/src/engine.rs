@@ -32,9 +32,10 @@ use berthd_replica::history;
 use berthd_replica::journal::{SteadyClock, WallClock};
 use berthd_replica::machine::Handle;
 use components::{Components, Environment, Limits, Raft};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{broadcast, mpsc, watch};
 use uuid::Uuid;
@@ -299,7 +300,7 @@ fn wall_clock(monotonic: Arc<dyn Clock>) -> WallClock {
         // Treat a system time before 1970 as 0.
         let wall_ms = since_1970.unwrap_or_default().as_millis();
         let wall_ms = u64::try_from(wall_ms).unwrap_or(u64::MAX);
-        let mut steady = steady.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steady = steady.lock();
         steady.timestamp_ms(monotonic.now_ms(), wall_ms)
     });
     let watched = Arc::downgrade(&clock);

@@ -21,8 +21,9 @@ use berthd_replica::failure::Failure;
 use berthd_replica::journal::WallClock;
 use berthd_replica::planted::{self, Planted};
 use berthd_replica::versions::server_proposal;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use verdict::{Verdict, newest};
@@ -286,11 +287,7 @@ impl LedgerGuard {
     }
 
     fn position(&self) -> Position {
-        self.process
-            .position
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.process.position.lock().clone()
     }
 
     fn server(&self) -> u64 {
@@ -299,8 +296,7 @@ impl LedgerGuard {
     }
 
     fn evidence(&self) -> MutexGuard<'_, Evidence> {
-        // A poisoned lock is safe to use, because each field is valid on its own.
-        self.votes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.votes.lock()
     }
 }
 

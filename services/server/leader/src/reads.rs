@@ -14,9 +14,10 @@ use berthd_replica::machine::{Handle, LedgerMachine, ReplicaStatus};
 use berthd_replica::planted::{self, Planted};
 use berthd_replica::versions::Versions;
 use berthd_replica::{backup, history};
+use parking_lot::RwLock;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
 
@@ -249,11 +250,7 @@ impl Reads {
     /// endpoint if that is known.
     pub fn not_leader(&self) -> Failure {
         let role = self.role();
-        let endpoints = self
-            .0
-            .endpoints
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let endpoints = self.0.endpoints.read();
         let leader = role.leader.filter(|_| !role.leads()).map(MemberId);
         let endpoint = leader.and_then(|leader| endpoints.get(&leader));
         Failure::NotLeader {

@@ -9,9 +9,10 @@ use berth_proto::v1;
 use berth_store::directory::Note;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Allocate;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The name of the file in the data directory that stores the counts of refused ADDs.
@@ -139,7 +140,7 @@ impl Refusals {
     }
 
     fn write(&self, note: &Note) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let _turn = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.saving.lock();
         if !std::mem::take(&mut self.state().is_unsaved) {
             return Ok(());
         }
@@ -150,7 +151,7 @@ impl Refusals {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,8 +2,9 @@
 //! so that `berthctl check` on the leader can name all of them.
 
 use berth_domain::id::MemberId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// For each server whose backups are failing, the time of its newest backup in seconds since the
 /// Unix epoch, or 0 if it has none. Clones share the same state.
@@ -38,6 +39,6 @@ impl StaleBackups {
     }
 
     fn servers(&self) -> MutexGuard<'_, Servers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -2,8 +2,9 @@
 //! others, so that `berthctl check` on the leader can name all of them.
 
 use berth_domain::id::MemberId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maps each server whose disk is stuck to the time for which a write has been pending. All clones
@@ -31,6 +32,6 @@ impl StuckDisks {
     }
 
     fn servers(&self) -> MutexGuard<'_, BTreeMap<MemberId, Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

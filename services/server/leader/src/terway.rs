@@ -6,8 +6,9 @@ use berth_domain::Ledger;
 use berth_domain::id::NodeName;
 use berth_proto::v1::TerwayReport;
 use berthd_facts::Facts;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -107,7 +108,7 @@ impl TerwayReports {
     }
 
     fn lock(&self) -> MutexGuard<'_, Reports> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -15,9 +15,10 @@ use berth_actors::{Address, Reply};
 use berth_domain::command::{Command, Proposal, SetClusterVersion};
 use berth_domain::id::{MemberId, NodeName, Principal, Reason};
 use berth_domain::version::{ClusterVersion, V1, VersionRange, supported_versions};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tracing::{Span, info};
 
@@ -233,8 +234,7 @@ impl Versions {
     }
 
     fn upgraded_agents(&self) -> MutexGuard<'_, BTreeSet<NodeName>> {
-        let agents = self.shared.upgraded_agents.lock();
-        agents.unwrap_or_else(PoisonError::into_inner)
+        self.shared.upgraded_agents.lock()
     }
 
     /// Returns a sentence that explains why the cluster version is not being raised yet. It is
@@ -245,17 +245,13 @@ impl Versions {
             return String::new();
         }
         let waits = self.shared.waits_for.lock();
-        waits.unwrap_or_else(PoisonError::into_inner).clone()
+        waits.clone()
     }
 
     /// Stores the reason why the cluster version is not being raised, and logs it if it has
     /// changed.
     pub fn set_wait_reason(&self, what: String) {
-        let mut waits = self
-            .shared
-            .waits_for
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut waits = self.shared.waits_for.lock();
         if *waits != what {
             if !what.is_empty() {
                 info!(reason = what, "not raising the cluster version yet");
@@ -275,10 +271,7 @@ impl Versions {
     }
 
     fn member_ranges(&self) -> MutexGuard<'_, BTreeMap<MemberId, VersionRange>> {
-        self.shared
-            .member_ranges
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shared.member_ranges.lock()
     }
 
     /// Returns the highest cluster version that this program and all `members` support, or the

@@ -4,7 +4,8 @@
 //! Only a readiness probe starts a test, so a server that nobody probes makes no extra writes.
 
 use berth_store::directory::Note;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -72,6 +73,6 @@ impl WriteProbe {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

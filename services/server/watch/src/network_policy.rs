@@ -34,10 +34,11 @@ use berthd_replica::feed::Applied;
 use denials::Denials;
 use hub::Hub;
 use nodes::Nodes;
+use parking_lot::{Mutex, MutexGuard};
 use stale_peers::Reuse;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::JoinHandle;
@@ -199,5 +200,5 @@ impl Drop for Watcher {
 /// Locks the mutex, ignoring poisoning. A release build aborts on a panic, so a lock cannot be
 /// poisoned there.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

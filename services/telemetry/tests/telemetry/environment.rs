@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use berth_telemetry::{Options, init};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
@@ -13,6 +13,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
 use tonic::codec::CompressionEncoding;
 use tonic::transport::server::TcpIncoming;
@@ -46,7 +47,7 @@ impl TraceService for Collector {
                 }
             }
         }
-        self.0.lock().expect("no panic").push(said);
+        self.0.lock().push(said);
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }
@@ -109,7 +110,7 @@ fn the_variables_are_obeyed() {
     let port = serve(collector.clone(), Path::new(&file("ca.pem")), ANY_PORT).port();
     serve(strange, Path::new(&file("strange.pem")), ANY_PORT);
     let (endpoint, authority) = (format!("https://localhost:{port}"), file("ca.pem"));
-    let taken = || std::mem::take(&mut *collector.0.lock().expect("no panic"));
+    let taken = || std::mem::take(&mut *collector.0.lock());
     let there = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
         ("OTEL_EXPORTER_OTLP_CERTIFICATE", authority.as_str()),
@@ -175,7 +176,7 @@ fn values_follow_the_specification() {
             ),
         ];
         let log = run(&[&there[..], more].concat());
-        (collector.0.lock().unwrap().pop(), log)
+        (collector.0.lock().pop(), log)
     };
 
     let (request, log) = export(&[
@@ -245,6 +246,6 @@ fn an_endpoint_without_a_scheme_uses_the_hosts_file() {
             ("OTEL_EXPORTER_OTLP_CERTIFICATE", &authority),
             ("HOSTS_FILE", &hosts),
         ]);
-        assert_eq!(collector.0.lock().unwrap().len(), requests, "{log}");
+        assert_eq!(collector.0.lock().len(), requests, "{log}");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use berth_telemetry::{Options, remote_parent, traceparent_of_current_span};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
@@ -13,6 +13,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
@@ -32,7 +33,7 @@ impl TraceService for Collector {
         let resources = request.into_inner().resource_spans.into_iter();
         let scopes = resources.flat_map(|resource| resource.scope_spans);
         let spans = scopes.flat_map(|scope| scope.spans);
-        self.0.lock().expect("no panic").extend(spans);
+        self.0.lock().extend(spans);
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }
@@ -93,7 +94,7 @@ fn none_is_lost() {
         drop(guard); // on the only thread of a current-thread runtime
         sent_on
     });
-    let spans = collector.0.lock().unwrap();
+    let spans = collector.0.lock();
     assert_eq!(spans.len(), SPANS);
     let ids: BTreeSet<_> = spans.iter().map(|span| &span.span_id).collect();
     assert_eq!(ids.len(), SPANS);

@@ -8,10 +8,11 @@ use crate::replica::output::{ChangeRefused, ReadRefused, TransferRefused};
 use crate::state_machine::StateMachine;
 use crate::status::{Sender, Status, StoreId};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// A handle for sending proposals, reads and other commands to a running replica.
 pub struct Handle<M: StateMachine> {
@@ -89,11 +90,7 @@ impl Shared {
     /// it as an input for the replica. A store id identifies a member's data directory. Returns
     /// `None` if the map has not been set since the previous call.
     pub(super) fn take_known_stores(&self) -> Option<Input> {
-        let stores = self
-            .known_stores
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let stores = self.known_stores.lock().take();
         stores.map(Input::KnownStores)
     }
 }
@@ -196,11 +193,7 @@ impl<M: StateMachine> Handle<M> {
     /// Tells the replica which data directory each member is registered with. `stores` maps member
     /// ids to the ids of their data directories, and replaces the previous map.
     pub fn set_known_stores(&self, stores: BTreeMap<u64, StoreId>) {
-        *self
-            .shared
-            .known_stores
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(stores);
+        *self.shared.known_stores.lock() = Some(stores);
         self.wake_raft_thread();
     }
 

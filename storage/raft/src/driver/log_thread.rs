@@ -9,11 +9,12 @@ use super::merge;
 use crate::log_store::{Batch, Error, LogStore};
 use crate::state_machine::StateMachine;
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -107,7 +108,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
             return None;
         }
         drop(queue);
-        let mut store = self.store.try_lock().ok()?;
+        let mut store = self.store.try_lock()?;
         Some(timed_write(&mut *store, batch))
     }
 
@@ -121,10 +122,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
     pub(crate) fn stage(&self, slow: SnapshotWork) -> Result<(), Closed> {
         let mut queue = self.queue();
         while queue.slow.len() >= SNAPSHOT_WORK_MAX && !queue.is_closed {
-            queue = self
-                .changed
-                .wait(queue)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut queue);
         }
         if queue.is_closed {
             return Err(Closed);
@@ -141,7 +139,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     fn run(&self) {
@@ -179,21 +177,14 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
             let Some(left) = tidy_at.checked_duration_since(Instant::now()) else {
                 return Some(Work::Tidy);
             };
-            (queue, _) = self
-                .changed
-                .wait_timeout(queue, left)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait_for(&mut queue, left);
         }
     }
 
     /// Runs one step of the store's background maintenance, and returns the time at which the next
     /// step is due.
     fn tidy(&self) -> Instant {
-        let tidied = self
-            .store
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .tidy();
+        let tidied = self.store.lock().tidy();
         let has_more = tidied.unwrap_or_else(|error| {
             self.send_report(ThreadReport::StoreFailed(error));
             false
@@ -211,7 +202,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
                     }
                 }
                 Urgent::ReadChunk(request) => {
-                    let store = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+                    let store = self.store.lock();
                     let chunk = store.read_chunk(request.index, request.number);
                     drop(store);
                     (request.done)(chunk);
@@ -221,7 +212,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
     }
 
     fn write(&self, number: u64, batch: &Batch) -> bool {
-        let mut store = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut store = self.store.lock();
         let written = timed_write(&mut *store, batch);
         drop(store);
         match written {
@@ -243,7 +234,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
                 number,
                 chunk,
             } => {
-                let mut store = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut store = self.store.lock();
                 let staged = store.stage_chunk(index, number, &chunk);
                 drop(store);
                 if let Err(error) = staged {

@@ -15,10 +15,12 @@ use crate::replica::input::Input;
 use crate::replica::{Fatal, Replica};
 use crate::state_machine::StateMachine;
 use crate::transport::Transport;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The state that the raft thread owns.
 pub(crate) struct RaftThread<M: StateMachine, S: LogStore> {

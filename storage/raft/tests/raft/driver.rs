@@ -20,12 +20,13 @@ use berth_raft::status::{Role, Sender, Status};
 use berth_raft::transport::Transport;
 use berth_testkit_core::polling::{PATIENCE, wait_for};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 type Members = Arc<Mutex<BTreeMap<u64, Handle<Counter>>>>;
@@ -43,9 +44,9 @@ impl Transport for Calls {
             member: self.me,
             store: [self.me as u8; 16],
         };
-        let target = self.members.lock().unwrap().get(&to).cloned();
+        let target = self.members.lock().get(&to).cloned();
         let delivered = target.is_some_and(|target| target.receive(from, messages).is_ok());
-        if !delivered && let Some(own) = self.members.lock().unwrap().get(&self.me) {
+        if !delivered && let Some(own) = self.members.lock().get(&self.me) {
             own.unreachable(to).ok();
         }
     }
@@ -60,13 +61,7 @@ impl SnapshotSource for Calls {
         chunk: &mut dyn FnMut(Bytes) -> Result<(), FetchError>,
     ) -> Result<(), FetchError> {
         let gone = || FetchError(Box::from("the member is gone"));
-        let source = self
-            .members
-            .lock()
-            .unwrap()
-            .get(&from)
-            .cloned()
-            .ok_or_else(gone)?;
+        let source = self.members.lock().get(&from).cloned().ok_or_else(gone)?;
         for number in first..meta.chunks {
             let (sender, receiver) = channel();
             let done = Box::new(move |read| sender.send(read).unwrap());
@@ -130,7 +125,7 @@ fn begin_with<S: LogStore>(
         sink: Box::new(move |turn| {
             for event in turn {
                 if let Event::Role(role) = &event {
-                    *seen.lock().unwrap() = *role;
+                    *seen.lock() = *role;
                 }
                 // A test that has ended does not listen any more.
                 sender.send(event).ok();
@@ -139,7 +134,7 @@ fn begin_with<S: LogStore>(
     })
     .unwrap();
     handle.set_durable_elsewhere(u64::MAX);
-    members.lock().unwrap().insert(member, handle.clone());
+    members.lock().insert(member, handle.clone());
     Member {
         handle,
         running,
@@ -211,9 +206,7 @@ fn status(handle: &Handle<Counter>) -> (Counter, Status) {
 
 fn leader(members: &[Member]) -> usize {
     wait_for("a ready leader", || {
-        members
-            .iter()
-            .position(|member| member.role.lock().unwrap().ready)
+        members.iter().position(|member| member.role.lock().ready)
     })
 }
 
@@ -357,7 +350,7 @@ fn a_lost_leader_is_replaced_and_comes_back_with_everything() {
     let lead = fill(&members, 1);
     let lost = members.remove(lead);
     let id = lead as u64 + 1;
-    registry.lock().unwrap().remove(&id);
+    registry.lock().remove(&id);
     shut_down(vec![lost]);
     let before = status(&members[leader(&members)].handle).0.count;
     fill(&members, before + 60);
@@ -435,7 +428,7 @@ fn the_leadership_can_be_handed_over() {
     });
     assert_ne!(new, lead as u64 + 1);
     let new = &members[new as usize - 1];
-    wait_for("the new leader is ready", || new.role.lock().unwrap().ready);
+    wait_for("the new leader is ready", || new.role.lock().ready);
     put(new, 2);
     shut_down(members);
 }
@@ -490,7 +483,7 @@ fn a_failing_disk_stops_the_replica_before_anything_is_answered() {
         Start::Bootstrap { members: vec![1] },
         store,
     );
-    wait_for("it leads", || member.role.lock().unwrap().ready);
+    wait_for("it leads", || member.role.lock().ready);
     put(&member, 1);
     fails.store(true, Ordering::SeqCst);
     member.handle.propose(number(2)).unwrap();

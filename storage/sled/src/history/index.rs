@@ -12,7 +12,8 @@ use super::files::{Files, INDEX, Position};
 use crate::Error;
 use crate::encoding::{Input, put_u64s, put_varint};
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 const KIND_PAGE: u8 = b'p';
 const KIND_SUMMARY: u8 = b's';
@@ -149,7 +150,7 @@ impl Index {
     /// Looks up a key hash, and returns the first revision of each block in this volume that may
     /// contain the key.
     pub(super) fn find(&self, files: &Files, hash: u64) -> Result<Vec<u64>, Error> {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         let known = recent.iter().position(|(asked, _)| *asked == hash);
         let found = match known.and_then(|at| recent.remove(at)) {
             Some((_, found)) => found,

@@ -10,7 +10,9 @@ use super::postings::Postings;
 use super::volume::Volume;
 use crate::Error;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// How many decoded blocks are cached, so that a reader that pages through a block decodes it only
 /// once.
@@ -53,17 +55,17 @@ impl Shared {
     /// Locks the state for reading. Never hold this lock while reading from disk, because that
     /// would block the writer.
     pub(super) fn state(&self) -> RwLockReadGuard<'_, HistoryState> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     pub(super) fn state_mut(&self) -> RwLockWriteGuard<'_, HistoryState> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Returns a block's records, from the cache if possible. The result is empty if retention has
     /// deleted the block's file.
     pub(super) fn records(&self, block: &Block) -> Result<Arc<[Record]>, Error> {
-        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.cache.lock();
         if let Some((_, records)) = cache().iter().find(|(cached, _)| cached == block) {
             count_block();
             return Ok(records.clone());

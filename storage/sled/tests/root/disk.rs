@@ -7,13 +7,14 @@ use fuser::{
     INodeNo, LockOwner, MountOption, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry,
     ReplyWrite, Request, WriteFlags,
 };
+use parking_lot::Mutex;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Room for both databases and ext4's journal.
@@ -127,14 +128,14 @@ impl RecordingDisk {
 
     /// Notes an acknowledgement after everything that has reached the disk so far.
     pub fn acknowledge(&self, what: Acknowledged) {
-        let mut record = self.record.lock().unwrap();
+        let mut record = self.record.lock();
         record.happened(Event::Acknowledged(what));
     }
 
     /// The moments of all flushes so far.
     #[allow(dead_code, reason = "only the cluster's power cuts ask")]
     pub fn flushes(&self) -> Vec<u64> {
-        let record = self.record.lock().unwrap();
+        let record = self.record.lock();
         let events = record.events.iter().zip(&record.moments);
         events
             .filter(|(event, _)| matches!(event, Event::Flush))
@@ -151,7 +152,7 @@ impl RecordingDisk {
     pub fn finish_with_moments(mut self) -> (Vec<Event>, Vec<u64>) {
         drop(self.mounted.take());
         drop(self.session.take());
-        let mut record = self.record.lock().unwrap();
+        let mut record = self.record.lock();
         let moments = std::mem::take(&mut record.moments);
         (std::mem::take(&mut record.events), moments)
     }
@@ -260,7 +261,7 @@ impl Filesystem for OneFile {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let record = self.0.lock().unwrap();
+        let record = self.0.lock();
         let from = (offset as usize).min(DISK_BYTES);
         let to = (from + size as usize).min(DISK_BYTES);
         reply.data(&record.image[from..to]);
@@ -279,7 +280,7 @@ impl Filesystem for OneFile {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let mut record = self.0.lock().unwrap();
+        let mut record = self.0.lock();
         let offset = offset as usize;
         record.image[offset..offset + data.len()].copy_from_slice(data);
         record.happened(Event::Write {
@@ -291,7 +292,7 @@ impl Filesystem for OneFile {
 
     /// The loop driver turns the block layer's flush into this.
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.0.lock().unwrap().happened(Event::Flush);
+        self.0.lock().happened(Event::Flush);
         reply.ok();
     }
 

@@ -5,8 +5,9 @@ use crate::{called, client, endpoints, settings, variables};
 use berth_cloud::alibaba::client::Client;
 use berth_cloud::error::Cause;
 use futures::FutureExt;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 const NOTHING: &str = r#"{"RequestId":"r","Instances":{"Instance":[]}}"#;
@@ -115,7 +116,7 @@ async fn a_silent_token_service_delays_no_call() {
         let number = counted.fetch_add(1, Ordering::SeqCst);
         if number > 0 {
             // This ends when the test drops the sender.
-            let _ = released.lock().unwrap().recv();
+            let _ = released.lock().recv();
         }
         let key = key(number, 60 * number as u64);
         says(200, format!(r#"{{"Credentials":{key}}}"#))
@@ -241,7 +242,7 @@ async fn a_refused_key_is_fetched_again() {
     let (endpoint, _) = serve(move |head| match head.lines().next().unwrap_or_default() {
         line if line.starts_with("PUT") => says(200, "t"),
         line if line.ends_with("credentials/r HTTP/1.1") => {
-            let mut count = counted.lock().unwrap();
+            let mut count = counted.lock();
             *count += 1;
             says(200, key(*count, 0))
         }
@@ -256,5 +257,5 @@ async fn a_refused_key_is_fetched_again() {
     let error = called(&client).await.unwrap_err();
     assert_eq!(error.cause, Cause::Credentials);
     assert!(called(&client).await.is_ok());
-    assert_eq!(*fetched.lock().unwrap(), 2);
+    assert_eq!(*fetched.lock(), 2);
 }

@@ -7,7 +7,7 @@ use berth_cloud::{Cloud, Error, Order, Reply};
 use berth_cloud_sim::{Answer, Request, Setup, Simulator};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use std::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Answers in the simulator's place.
 pub type Handler = fn(&mut Account, Request) -> Answer;
@@ -45,7 +45,7 @@ impl Direct {
     }
 
     pub fn account(&self) -> MutexGuard<'_, Account> {
-        self.account.lock().expect("no panic")
+        self.account.lock()
     }
 
     fn answered(&self, order: Order) -> Result<Reply, Error> {

@@ -2,8 +2,10 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
+
+use parking_lot::Mutex;
 
 /// What it does with a request.
 pub enum Answer {
@@ -27,11 +29,11 @@ pub struct Heard {
 impl Heard {
     /// The heads of all requests.
     pub fn heads(&self) -> Vec<String> {
-        self.heads.lock().expect("no thread has panicked").clone()
+        self.heads.lock().clone()
     }
 
     pub fn connections(&self) -> usize {
-        *self.connections.lock().expect("no thread has panicked")
+        *self.connections.lock()
     }
 }
 
@@ -54,7 +56,7 @@ pub fn serve_wrapped<S: Read + Write>(
             let shared = Arc::clone(&shared);
             thread::spawn(move || {
                 let (wrap, answer, heard) = &*shared;
-                *heard.connections.lock().expect("no thread has panicked") += 1;
+                *heard.connections.lock() += 1;
                 if let Some(stream) = wrap(stream) {
                     converse(stream, answer, heard);
                 }
@@ -67,11 +69,7 @@ pub fn serve_wrapped<S: Read + Write>(
 fn converse(mut stream: impl Read + Write, answer: &dyn Fn(&str) -> Answer, heard: &Heard) {
     while let Some(head) = head(&mut stream) {
         let said = answer(&head);
-        heard
-            .heads
-            .lock()
-            .expect("no thread has panicked")
-            .push(head);
+        heard.heads.lock().push(head);
         let (status, body, closes) = match said {
             Answer::Says(status, body) => (status, body, false),
             Answer::SaysAndCloses(status, body) => (status, body, true),

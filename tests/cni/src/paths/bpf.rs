@@ -3,10 +3,10 @@
 use std::fs;
 use std::net::{IpAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use berth_testkit::shell::run;
+use parking_lot::Mutex;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tempfile::TempDir;
 
@@ -83,7 +83,7 @@ impl Bpf {
         let mount_point = TempDir::with_prefix("berth-bpf-").expect("a folder");
         mount("bpf", mount_point.path(), "bpf", MountFlags::empty(), None)
             .expect("root may mount it");
-        let mut shared = GROUP.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = GROUP.lock();
         let (group, users) = shared.get_or_insert_with(|| (Group::create("berth").enter(), 0));
         *users += 1;
         let group = match other_build {
@@ -119,7 +119,7 @@ impl Drop for Bpf {
         if let Err(error) = unmount(self.mount_point.path(), UnmountFlags::DETACH) {
             eprintln!("{}: {error}", self.mount_point.path().display());
         }
-        let mut shared = GROUP.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = GROUP.lock();
         let last = shared.take_if(|(_, users)| {
             *users -= 1;
             *users == 0

@@ -1,12 +1,13 @@
 //! The recording server's two services.
 
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use berth_proto::v1::allocator_server::Allocator;
 use berth_proto::v1::sessions_server::Sessions;
 use berth_proto::v1::*;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
@@ -26,7 +27,7 @@ impl Services {
 
     /// Writes it down; the revision after it.
     fn hear(&self, heard: Heard) -> (MutexGuard<'_, RecorderState>, u64) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.heard.push(heard);
         state.revision += 1;
         let revision = state.revision;

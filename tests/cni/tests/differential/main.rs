@@ -14,10 +14,10 @@ mod settings;
 mod table;
 mod witness;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use berth_testkit::repetitions;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, Signal, getrlimit, setrlimit};
 
 use lockstep::Lockstep;
@@ -97,7 +97,7 @@ fn programs_see_the_same_on_both_paths() {
 /// copies of the sockets for a moment, and delay their closing.
 fn run_alone() -> MutexGuard<'static, ()> {
     static RUNNING: Mutex<()> = Mutex::new(());
-    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+    RUNNING.lock()
 }
 
 /// Returns the seeds that `BERTH_SEED` and `BERTH_SEEDS` ask for, or else `usual_count` seeds.

@@ -8,7 +8,6 @@ use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,6 +21,7 @@ use berth_proto::v1::{ClusterStatusRequest, PortBlock};
 use berth_testkit::http;
 use berth_testkit::process::{Setup, program};
 use berth_testkit::shell::run;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::traffic::Traffic;
 use crate::outside::way_out::make_firewall;
@@ -94,7 +94,7 @@ fn earlier_programs() -> PathBuf {
 /// Makes this module's tests run one at a time, because [`OtherBuild`] needs a process without nodes.
 fn take_turn() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+    TURN.lock()
 }
 
 fn upgrade(earlier: &Path, variant: Variant) {

@@ -4,8 +4,9 @@ use super::caller::Caller;
 use super::{Shared, rest};
 use crate::record::{Answer, Call};
 use berth_testkit::random::Random;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::RwLock;
 
 /// Their names; all in zone "a".
@@ -46,25 +47,16 @@ impl Nodes {
 impl Node {
     /// The runtime knows this sandbox from now on.
     pub(super) fn knows(&self, key: &str) {
-        self.live
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(key.to_owned());
+        self.live.lock().insert(key.to_owned());
     }
 
     /// And no more.
     pub(super) fn forgets(&self, key: &str) {
-        self.live
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(key);
+        self.live.lock().remove(key);
     }
 
     fn valid(&self) -> BTreeSet<String> {
-        self.live
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.live.lock().clone()
     }
 }
 

@@ -2,8 +2,9 @@
 
 use crate::record::{Answer, Call, Operation, Record, Use};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Told of each call's id when it begins (false) and when its answer is there (true), before the client goes on.
 type Listener = Box<dyn Fn(u64, bool) + Send + Sync>;
@@ -45,7 +46,7 @@ impl Recorder {
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     /// Microseconds since the run began.

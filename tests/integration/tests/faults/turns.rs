@@ -1,14 +1,15 @@
 //! One cluster under load at a time: two of them on two cores would measure each other. Scripts are nearly idle, and take no turn.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 static TURN: Mutex<()> = Mutex::new(());
 
 /// Waits for this test's turn.
 pub fn turn() -> MutexGuard<'static, ()> {
     // A test that failed has cleaned up after itself.
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+    TURN.lock()
 }
 
 /// How often: what the variable says, else the default.

@@ -1,6 +1,6 @@
 //! A receiver of OTLP over gRPC that keeps what it is sent.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use berth_testkit::polling::PATIENCE;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
@@ -12,6 +12,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
@@ -122,7 +123,7 @@ impl Collector {
 
     /// Everything that was sent until now.
     pub fn all(&self) -> Vec<Sent> {
-        self.shared.sent.lock().expect("no panic").clone()
+        self.shared.sent.lock().clone()
     }
 }
 
@@ -140,7 +141,7 @@ impl TraceService for Collector {
                 instance: instance.clone(),
                 span,
             });
-            self.shared.sent.lock().expect("no panic").extend(sent);
+            self.shared.sent.lock().extend(sent);
         }
         self.shared.more.notify_waiters();
         Ok(Response::new(ExportTraceServiceResponse::default()))

@@ -1,11 +1,11 @@
 //! How it fails: what, from a seed, and for how often the same question was asked, so that a seed is the same again.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use berth_testkit::random::Random;
+use parking_lot::Mutex;
 
 use super::lock;
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use berth_operator_tests::control_plane::ControlPlane;
 use berth_operator_tests::kubernetes::Kubernetes;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::OwnedMutexGuard;
 
@@ -60,7 +61,7 @@ pub async fn api_server(release: &Path, values: &[&str]) -> Api {
 }
 
 fn slot(release: &Path) -> Arc<Slot> {
-    let mut servers = SERVERS.lock().expect("no panic");
+    let mut servers = SERVERS.lock();
     let running = servers.get(release).and_then(Weak::upgrade);
     let slot = running.unwrap_or_default();
     servers.insert(release.to_owned(), Arc::downgrade(&slot));

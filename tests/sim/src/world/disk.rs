@@ -7,7 +7,8 @@ use berth_raft::memory::Content;
 use berth_raft::replica::{EntryMark, PromisedState};
 use berth_testkit_core::random::Random;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// One replica's disk; clones share it, so it survives its replica.
 #[derive(Clone, Default)]
@@ -131,7 +132,7 @@ impl SimulatedDisk {
     }
 
     fn platter(&self) -> MutexGuard<'_, Platter> {
-        self.platter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.platter.lock()
     }
 }
 

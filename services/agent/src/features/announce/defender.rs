@@ -20,7 +20,7 @@ use super::Parts;
 use super::defence::Defence;
 use super::plan::{Assigned, Observed};
 use super::round::EVERY_MS;
-use crate::mutex::Mutex;
+use parking_lot::Mutex;
 use worker::Worker;
 
 /// How long the node keeps defending its addresses after it last confirmed with the servers that

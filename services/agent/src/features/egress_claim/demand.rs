@@ -22,8 +22,8 @@ use tokio::sync::watch;
 use self::census::{Census, Counter};
 use super::write;
 use crate::features::Parts;
-use crate::mutex::Mutex;
 use crate::runner::{Reconciler, USUAL_INTERVAL};
+use parking_lot::Mutex;
 
 /// How often the counters of new connections are read. A burst of connections is noticed within
 /// this time.

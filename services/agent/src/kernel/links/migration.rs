@@ -11,8 +11,8 @@ use tracing::info;
 
 use super::options::AddDetails;
 use crate::kernel::neighbour;
-use crate::mutex::Mutex;
 use crate::refusal::refusal;
+use parking_lot::Mutex;
 
 /// Detects when a pod with a static address becomes active on this node, as at the end of a live
 /// migration. To do that, it remembers which of those pods were allowed to send at the last

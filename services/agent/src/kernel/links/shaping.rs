@@ -7,8 +7,8 @@ use berth_datapath::{Owner, Shaping};
 use berth_proto::v1::UnshapedPods;
 
 use crate::clock::boot_time_ms;
-use crate::mutex::Mutex;
 use crate::pods::attachments::Attachments;
+use parking_lot::Mutex;
 
 /// How long to wait after first seeing a pod's interface before we trust its bandwidth settings.
 /// The `bandwidth` plugin runs after Berth's ADD, so at first the limit may not be set yet.

@@ -12,8 +12,9 @@ use crate::id::ResourceGroupId;
 use crate::provider::Order;
 use crate::reply::{Body, EniPage, Reply};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
+
+use parking_lot::{Mutex, MutexGuard};
 
 const PARAMETER: &str = "ResourceGroupId";
 /// If a list action was forbidden without the resource group, it is sent with the group for this
@@ -105,7 +106,7 @@ impl ResourceGroup {
     }
 
     fn limited(&self) -> MutexGuard<'_, BTreeMap<Action, SystemTime>> {
-        self.limited.lock().unwrap_or_else(PoisonError::into_inner)
+        self.limited.lock()
     }
 }
 

@@ -16,10 +16,11 @@ use hyper::Request;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -188,14 +189,14 @@ impl Transport {
     }
 
     fn take_idle(&self, endpoint: &Endpoint) -> Option<SendRequest<Full<Bytes>>> {
-        let mut resting = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resting = self.idle.lock();
         let kept = resting.get_mut(endpoint)?;
         kept.retain(|kept| !kept.connection.is_closed() && kept.since.elapsed() < IDLE_LIMIT);
         kept.pop().map(|kept| kept.connection)
     }
 
     fn keep_idle(&self, endpoint: &Endpoint, connection: SendRequest<Full<Bytes>>) {
-        let mut resting = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resting = self.idle.lock();
         let kept = resting.entry(endpoint.clone()).or_default();
         if kept.len() < IDLE_CONNECTIONS_MAX && !connection.is_closed() {
             let since = Instant::now();

@@ -2,9 +2,10 @@
 //! hundreds of these chains, and starting a pod changes only a few of them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use berth_policy::Rules;
+use parking_lot::Mutex;
 
 use super::{Direction, Policies, rules};
 use crate::kernel::nftables::{Chain, Set};
@@ -30,7 +31,7 @@ struct Entry {
 impl Cache {
     /// Removes the cache entries that have not been used since the last call.
     pub fn sweep(&mut self) {
-        let entries = self.0.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.get_mut();
         entries.retain(|_, entry| std::mem::take(&mut entry.is_used));
     }
 }
@@ -42,7 +43,7 @@ impl Policies {
         list: &Rules,
         compile: impl FnOnce() -> Compiled,
     ) -> Arc<Compiled> {
-        let mut entries = self.cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.cache.0.lock();
         let entry = entries
             .entry(self.cache_key(direction, list))
             .or_insert_with(|| Entry {

@@ -9,9 +9,10 @@ mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use berth_proto::v1::{EndpointSliceFact, ServiceFact, ServiceNode, ServiceUpdate};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::frontend::{Frontend, HealthCheck, Kind, Target};
 use super::packed::PackedTarget;
@@ -81,8 +82,7 @@ impl SharedCatalog {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Catalog> {
-        // It is safe to ignore a poisoned lock, because the next snapshot replaces all contents.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 //! the node's proxy. The agent keeps extending the deadline while its data is current.
 
 use std::path::Path;
-use std::sync::{MutexGuard, PoisonError};
 
+use parking_lot::MutexGuard;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::Services;
@@ -42,7 +42,7 @@ impl Services {
     }
 
     fn expiry(&self) -> MutexGuard<'_, Expiry> {
-        self.expiry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.expiry.lock()
     }
 }
 

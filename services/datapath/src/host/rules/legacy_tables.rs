@@ -4,9 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io, mem};
+
+use parking_lot::Mutex;
 
 use super::legacy::Listing;
 use crate::host::locked;

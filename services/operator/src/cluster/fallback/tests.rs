@@ -1,8 +1,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kube::Config;
+use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -57,7 +58,7 @@ impl Server {
                 };
                 let mut request = Vec::with_capacity(4096);
                 stream.read_buf(&mut request).await.ok();
-                *received.lock().expect("the lock") += &String::from_utf8_lossy(&request);
+                *received.lock() += &String::from_utf8_lossy(&request);
                 let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
                 stream.write_all(answer).await.ok();
                 stream.shutdown().await.ok();
@@ -67,7 +68,7 @@ impl Server {
     }
 
     fn received(&self) -> String {
-        self.received.lock().expect("the lock").clone()
+        self.received.lock().clone()
     }
 }
 

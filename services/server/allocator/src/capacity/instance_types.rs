@@ -3,8 +3,9 @@
 
 use berth_domain::capacity::{InstanceLimits, catalogue};
 use berth_domain::id::InstanceType;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// A cache of instance type limits, shared by all its clones. It is kept across leader terms,
 /// because the limits of a type never change.
@@ -26,10 +27,7 @@ impl InstanceTypes {
     }
 
     fn cloud_answer(&self, instance_type: &InstanceType) -> Option<Option<InstanceLimits>> {
-        let from_cloud = self
-            .from_cloud
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let from_cloud = self.from_cloud.read();
         from_cloud.get(instance_type).copied()
     }
 
@@ -59,10 +57,7 @@ impl InstanceTypes {
         instance_type: InstanceType,
         limits: Option<InstanceLimits>,
     ) {
-        let mut from_cloud = self
-            .from_cloud
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut from_cloud = self.from_cloud.write();
         from_cloud.insert(instance_type, limits);
     }
 }

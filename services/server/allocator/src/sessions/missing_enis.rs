@@ -3,8 +3,8 @@
 
 use super::Sessions;
 use berth_domain::id::{EniId, NodeName};
+use parking_lot::MutexGuard;
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
 
 /// One node's missing ENIs, each with the name of a pod that needs it.
 pub type MissingEnis = BTreeMap<EniId, String>;
@@ -33,10 +33,7 @@ impl Sessions {
     }
 
     pub(super) fn all_missing_enis(&self) -> MutexGuard<'_, BTreeMap<NodeName, MissingEnis>> {
-        // Ignore poisoning. Entries are only replaced as a whole, so the map is always consistent.
-        self.missing_enis
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.missing_enis.lock()
     }
 }
 

@@ -6,9 +6,10 @@ use super::{Address, Dialer, LocalMember, Replica};
 use berth_domain::id::{Endpoint, MemberId};
 use berth_raft::transport::Transport;
 use bytes::Bytes;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -67,11 +68,7 @@ impl Links {
             dialer: dialer.clone(),
             replica: Arc::clone(replica),
         };
-        let mut outgoing = self
-            .shared
-            .outgoing
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut outgoing = self.shared.outgoing.write();
         outgoing.retain(|_, link| addresses.contains(&link.address));
         for address in addresses {
             if address.member != local_member.member && !address.endpoint.as_str().is_empty() {
@@ -97,11 +94,7 @@ impl Links {
 
     /// Returns the peer endpoint of a member, or `None` if there is no link to it.
     pub fn endpoint(&self, member: MemberId) -> Option<Endpoint> {
-        let outgoing = self
-            .shared
-            .outgoing
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.shared.outgoing.read();
         outgoing
             .get(&member.0)
             .map(|link| link.address.endpoint.clone())
@@ -109,21 +102,13 @@ impl Links {
 
     /// Returns the members to which this replica currently has a link.
     pub fn members(&self) -> Vec<MemberId> {
-        let outgoing = self
-            .shared
-            .outgoing
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.shared.outgoing.read();
         outgoing.keys().copied().map(MemberId).collect()
     }
 
     fn put(&self, to: u64, messages: Vec<Bytes>) {
         let count = messages.len() as u64;
-        let outgoing = self
-            .shared
-            .outgoing
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.shared.outgoing.read();
         let put = outgoing
             .get(&to)
             .is_some_and(|link| link.queue.try_send(messages).is_ok());

@@ -9,6 +9,7 @@ mod promotion;
 
 use admin::UnderWay;
 pub use admin::{Audit, MemberList};
+use parking_lot::Mutex;
 
 use super::{Registry, VitalsTable};
 use berth_domain::command::{Command, RegisterMember, Vote};
@@ -26,8 +27,8 @@ use berthd_replica::request::proposal;
 use berthd_replica::versions::range;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tonic::Status as Answer;
 use tracing::info;
@@ -131,7 +132,7 @@ impl Membership {
             return Ok(self.join_response(false, &refused.to_string()));
         }
         if request.replaces > 0 {
-            let mut replaces = self.replaces.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut replaces = self.replaces.lock();
             replaces.insert(id.0, request.replaces);
         }
         match self.change(Change::AddLearner { member: id.0 }).await {

@@ -2,7 +2,7 @@
 //! pods, so that they do not delay ADDs.
 
 use berth_domain::id::Revision;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ impl Pacer {
     /// Returns the time at which `bytes` more bytes may be sent. `revision` is the ledger's newest
     /// revision; a change of it marks the server as busy.
     pub fn due(&self, bytes: usize, revision: Revision, now: Instant) -> Instant {
-        let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.0.lock();
         let budget = guard.get_or_insert(Budget {
             revision,
             busy_until: now,

@@ -14,8 +14,9 @@ use berth_domain::id::{MemberId, Revision};
 use berth_domain::row::Member;
 use berthd_leader::engine::Registered;
 use berthd_replica::planted::{self, Planted};
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The cluster members that this replica knows of, and accepts streams from. There is one per
@@ -61,7 +62,7 @@ impl Registry {
     /// Updates the members from the ledger. A member that was registered and has been removed is
     /// dropped, even if it is in the initial member list.
     pub fn update(&self, members: &Registered) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         let rows = members.rows.iter();
         let now: BTreeMap<MemberId, Arc<Member>> =
             rows.map(|row| (row.id, Arc::clone(row))).collect();
@@ -80,7 +81,7 @@ impl Registry {
     /// replica's ledger and than the previous list.
     pub fn set_leader_list(&self, list: LeaderList) {
         {
-            let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.known.write();
             if list.is_old(known.revision) || list.is_old(known.from_leader.revision) {
                 return;
             }
@@ -96,7 +97,7 @@ impl Registry {
     /// ledger. This replica would keep trying to reach them at the endpoint that their successor
     /// now uses.
     pub(crate) fn forget_replaced(&self, takes_part: impl Fn(MemberId) -> bool) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         let Known {
             registered, listed, ..
         } = &mut *known;
@@ -125,7 +126,7 @@ impl Registry {
             return Ok(String::new());
         }
         {
-            let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+            let known = self.known.read();
             if let Some(row) = known.registered.get(&member) {
                 return if row.store == store {
                     Ok(row.name.to_string())
@@ -141,7 +142,7 @@ impl Registry {
                 };
             }
         }
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         let Some((address, seen)) = known.listed.get_mut(&member) else {
             return Err(Rejection::NoMember(member));
         };
@@ -154,7 +155,7 @@ impl Registry {
 
     /// Returns the name and the peer endpoint of every known member.
     pub fn addresses(&self) -> Vec<Address> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         let listed = known.listed.values().map(|(address, _)| address.clone());
         let from_leader = known
             .from_leader
@@ -178,7 +179,7 @@ impl Registry {
 
     /// Returns a member's client endpoint, or an empty string if the member is not registered yet.
     pub(crate) fn client_endpoint(&self, member: MemberId) -> String {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         let row = known.registered.get(&member);
         row.map(|row| row.client_endpoint.to_string())
             .unwrap_or_default()
@@ -187,7 +188,7 @@ impl Registry {
     /// Returns true if the member has asked to remain a learner, so that it must not be promoted
     /// automatically.
     pub(crate) fn stays_learner(&self, member: MemberId) -> bool {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         let row = known.registered.get(&member);
         row.is_some_and(|row| row.stays_learner)
     }
@@ -195,7 +196,7 @@ impl Registry {
     /// Returns the data directory UUID of each registered member, which raft uses to check the
     /// senders of messages.
     pub fn stores(&self) -> BTreeMap<u64, [u8; 16]> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         known
             .registered
             .values()

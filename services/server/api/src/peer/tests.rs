@@ -4,8 +4,9 @@ use super::*;
 use crate::grpc::PeerService;
 use berth_raft::transport::Transport;
 use berthd_replica::versions::Versions;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -53,7 +54,7 @@ fn notes(members: &[(u64, u8)]) -> (Arc<Notes>, Heard) {
 #[tonic::async_trait]
 impl Replica for Notes {
     fn admit(&self, member: MemberId, store: [u8; 16]) -> Result<String, Rejection> {
-        match self.members.lock().expect("whole").get(&member.0) {
+        match self.members.lock().get(&member.0) {
             None => Err(Rejection::NoMember(member)),
             Some(known) if *known != store => Err(Rejection::OtherStore(member)),
             Some(_) => Ok(format!("berth-{member}")),
@@ -110,7 +111,7 @@ impl Replica for Notes {
         1
     }
     async fn join(&self, _request: v1::JoinRequest) -> Result<v1::JoinResponse, Status> {
-        let leader = self.leader.lock().expect("whole").clone();
+        let leader = self.leader.lock().clone();
         Ok(v1::JoinResponse {
             accepted: leader.is_none(),
             cluster_id: "c".into(),
@@ -257,7 +258,7 @@ async fn a_removed_member_is_cut_off() {
     let (endpoint, _server) = serve(local_member(2, 2), Arc::clone(&receiver)).await;
     let (_links, mut transport) = link(&local_member(1, 1), &sender, 2, &endpoint);
     send_until_heard(&mut transport, &mut heard).await;
-    receiver.members.lock().expect("whole").clear();
+    receiver.members.lock().clear();
     transport.send(2, vec![Bytes::from_static(b"late")]);
     assert_eq!(told.unreachable.recv().await, Some(2));
     while let Ok((_, messages)) = heard.received.try_recv() {
@@ -372,7 +373,7 @@ async fn joining_follows_the_leader() {
     let (leader, _heard) = notes(&[]);
     let (leader_endpoint, _server) = serve(local_member(2, 2), leader).await;
     let (follower, _heard) = notes(&[]);
-    *follower.leader.lock().expect("whole") = Some(leader_endpoint.to_string());
+    *follower.leader.lock() = Some(leader_endpoint.to_string());
     let (endpoint, _server) = serve(local_member(3, 3), follower).await;
     let request = v1::JoinRequest {
         name: "new".into(),

@@ -6,8 +6,9 @@ use berth_domain::id::{MemberId, Revision};
 use berth_proto::peer::v1;
 use berthd_leader::{Backend, StuckDisks};
 use berthd_replica::ticker;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -104,8 +105,7 @@ impl VitalsTable {
     }
 
     fn pages(&self) -> MutexGuard<'_, Pages> {
-        // A poisoned lock is safe to use, because no code can panic in the middle of an update.
-        self.pages.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pages.lock()
     }
 }
 

@@ -13,9 +13,10 @@ use berth_domain::row::{AddressState, Allocation, Provenance};
 use berthd_replica::definition::{Definition, FIELD, SUBNET};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Allocated};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -81,7 +82,7 @@ impl Definitions {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<DefinitionKey, Arc<Definition>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -12,8 +12,9 @@ use berth_domain::row::Allocation;
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Allocate;
+use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// The maximum number of pods named in one message, because a Kubernetes event's message is limited
 /// to 1,024 bytes.
@@ -43,12 +44,12 @@ pub(crate) struct Move {
 
 impl Moves {
     pub fn get(&self, node: &NodeName) -> Option<Move> {
-        let moves = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let moves = self.0.read();
         moves.get(node).cloned()
     }
 
     pub fn replace(&self, moves: Vec<(NodeName, Move)>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = moves.into_iter().collect();
+        *self.0.write() = moves.into_iter().collect();
     }
 }
 

@@ -12,8 +12,9 @@ use berthd_replica::definition::{Definition, FIELD};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Allocated};
 use berthd_replica::versions::server_proposal;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -32,7 +33,7 @@ impl RecentRanges {
     /// Records that `writer` is about to store these ranges. Returns false if it stored the same
     /// ranges within `REWRITE_AFTER`.
     fn insert(&self, writer: Writer, ranges: &[AddressRange]) -> bool {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         recent.retain(|_, (_, at)| at.elapsed() < REWRITE_AFTER);
         let is_new = recent.get(&writer).is_none_or(|(last, _)| last != ranges);
         if is_new {

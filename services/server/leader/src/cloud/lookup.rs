@@ -15,8 +15,8 @@ use berth_cloud::vswitch::{CloudVSwitch, Instance};
 use berth_cloud::{Call, Error};
 use berthd_allocator::cloud::SendCall;
 use berthd_allocator::periods::PERIODS;
+use parking_lot::Mutex;
 use std::net::Ipv4Addr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -92,11 +92,7 @@ impl CloudQueries {
     }
 
     fn slot(&self, call: Call, max_age: Duration) -> Slot {
-        let mut slots = self
-            .lookups
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.lookups.0.lock();
         slots.retain(|(other, slot)| {
             let max_age = if *other == call {
                 max_age

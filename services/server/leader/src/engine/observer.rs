@@ -15,9 +15,10 @@ use berthd_allocator::router::{Router, Turn};
 use berthd_replica::feed::Applied;
 use berthd_replica::history::Feeder;
 use berthd_replica::machine::{LedgerMachine, Restored};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{broadcast, mpsc, watch};
 
 pub(super) struct RaftObserver {
@@ -100,11 +101,7 @@ impl RaftObserver {
     }
 
     fn take_restored(&mut self) {
-        let restored = self
-            .restored
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let restored = self.restored.lock().take();
         let Some(Restored {
             place,
             members,
@@ -167,10 +164,7 @@ impl RaftObserver {
     fn publish_members(&self) {
         let rows: Vec<Arc<Member>> = self.members.values().cloned().collect();
         {
-            let mut endpoints = self
-                .endpoints
-                .write()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut endpoints = self.endpoints.write();
             for member in &rows {
                 endpoints.insert(member.id, member.client_endpoint.clone());
             }

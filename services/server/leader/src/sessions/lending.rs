@@ -12,9 +12,10 @@ use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{AddressState, Allocation};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Carrier};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The addresses lent to an agent, and the data it needs to assign them to pods while no leader is
@@ -61,7 +62,7 @@ type ByVSwitches = BTreeMap<BTreeSet<VSwitchId>, Arc<PodsNeedingLeader>>;
 
 impl ReservedCache {
     fn get(&self, ledger: &Ledger, vswitches: BTreeSet<VSwitchId>) -> Arc<PodsNeedingLeader> {
-        let (revision, known) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (revision, known) = &mut *self.0.lock();
         if *revision != ledger.revision() {
             known.clear();
             *revision = ledger.revision();

@@ -5,8 +5,9 @@
 use berth_domain::event::Chain;
 use berth_domain::id::Revision;
 use berth_domain::version::{ClusterVersion, V5};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// The server refuses new work while the events of more than this many revisions are waiting to be
@@ -130,10 +131,7 @@ impl Progress {
         let _waiter = Waiter::new(self);
         let mut state = self.state();
         while state.through < revision {
-            state = self
-                .changed
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
     }
 
@@ -151,10 +149,7 @@ impl Progress {
     pub fn add(&self, groups: usize) {
         let mut state = self.state();
         while state.behind > BACKLOG_HARD_MAX && !state.closed {
-            state = self
-                .changed
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
         state.behind += groups;
     }
@@ -179,9 +174,7 @@ impl Progress {
     }
 
     fn state(&self) -> MutexGuard<'_, ProgressState> {
-        // A poisoned lock is safe to use, because no code panics halfway through updating this
-        // state.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -11,10 +11,11 @@ use berth_domain::id::{NodeId, NodeName, Revision};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AddressState, Allocation, Change, VSwitch};
 use berth_store::history::{self, Order};
+use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The current state of an address in the ledger. It is the answer for any past moment too, if the
@@ -124,9 +125,7 @@ impl Reader {
     /// Locks and returns the cache of removed nodes' names that have been read from the history so
     /// far.
     pub(super) fn removed_nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeName>> {
-        self.removed_nodes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.removed_nodes.lock()
     }
 
     /// Looks up the names of these nodes in the history, so that removed nodes are found too. A

@@ -14,10 +14,11 @@ use berth_domain::outcome::Refusal;
 use berth_domain::row::AddressState;
 use berth_store::history::{self, HistoryReader, Order, Record};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 /// Selects which events a history query returns.
 #[derive(Clone, Debug, PartialEq, Eq)]

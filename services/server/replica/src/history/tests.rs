@@ -18,8 +18,9 @@ use berth_domain::id::*;
 use berth_domain::row::AddressState;
 use berth_store::DatabaseOptions;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::path::Path;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 /// Everything that runs over one store.
@@ -44,7 +45,7 @@ fn start_keeping(path: &Path, source: Option<Box<dyn Source>>, retention: Retent
     let durable = Arc::new(Mutex::new(Vec::new()));
     let reached = Arc::clone(&durable);
     let reports = Reports {
-        durable: Box::new(move |index| reached.lock().expect("whole").push(index)),
+        durable: Box::new(move |index| reached.lock().push(index)),
         failed: Box::new(move |error| tell.send(error.to_string()).expect("listens")),
     };
     let (writer, feeder, progress) =
@@ -333,7 +334,7 @@ fn durable_is_told() {
     assert_eq!(running.progress.behind(), 0);
     running.feeder.applied(99, &Vec::new().into());
     running.writer.finish();
-    let durable = running.durable.lock().expect("whole").clone();
+    let durable = running.durable.lock().clone();
     assert!(durable.is_sorted(), "{durable:?}");
     assert_eq!(
         durable.last(),

@@ -12,7 +12,7 @@ use berth_domain::row::{Change, ClockStep};
 use berth_store::history::{Order, Query, Scan, Term};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 /// A cache of the clock jumps found in the history, and of the corrections derived from them.
@@ -55,7 +55,7 @@ impl Reader {
     }
 
     pub(super) fn read_corrections(&self) -> Result<Arc<Corrections>, Failure> {
-        let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clocks = self.clocks.lock();
         if clocks.through < Some(self.progress.last_clock_change()) {
             self.find_jumps(&mut clocks)?;
         }

@@ -14,8 +14,9 @@ use berth_domain::outcome::{Answer, Outcome};
 use berth_domain::row::Member;
 use berth_domain::version::{ClusterVersion, V5, V13, supported_versions};
 use berth_raft::state_machine::{Error, StateMachine};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// One replica's ledger, wrapped as a raft state machine.
 #[derive(Debug)]
@@ -155,7 +156,7 @@ impl LedgerMachine {
     fn publish(&self) {
         self.versions.set_current(self.ledger.version());
         self.history.record_version(self.ledger.version());
-        *self.position.lock().unwrap_or_else(PoisonError::into_inner) = self.ledger.position();
+        *self.position.lock() = self.ledger.position();
     }
 
     /// Returns the ledger, for reading.
@@ -296,7 +297,7 @@ impl StateMachine for LedgerMachine {
             chain: self.ledger.chain(),
         };
         let members = self.ledger.members().cloned().collect();
-        *self.restored.lock().unwrap_or_else(PoisonError::into_inner) = Some(Restored {
+        *self.restored.lock() = Some(Restored {
             place,
             members,
             identities: Arc::clone(self.ledger.identities()),

@@ -9,8 +9,9 @@ use crate::driver::source::{FetchError, SnapshotSource};
 use crate::log_store::{LogStore, SnapshotMeta};
 use crate::state_machine::{CHUNK_BYTES_MAX, StateMachine};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::Builder;
 
 /// Downloads snapshots, one at a time, and keeps the chunks of an interrupted download so that it
@@ -55,7 +56,7 @@ pub(crate) fn fetch<M: StateMachine, S: LogStore>(
 ) -> io::Result<()> {
     let disk = Arc::downgrade(&disk);
     let work = move || {
-        let mut fetcher = fetcher.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fetcher = fetcher.lock();
         let index = meta.index;
         let inside = match fetcher.fetch_all_chunks(&disk, from, &meta) {
             Ok(chunks) => ThreadReport::SnapshotArrived { meta, chunks },

@@ -20,7 +20,7 @@ impl SnapshotSource for Breaking {
         first: u32,
         chunk: &mut dyn FnMut(Bytes) -> Result<(), FetchError>,
     ) -> Result<(), FetchError> {
-        self.asked.lock().unwrap().push((meta.index, first));
+        self.asked.lock().push((meta.index, first));
         let breaks = !std::mem::replace(&mut self.is_whole, true);
         let mut left = 2;
         self.inner.fetch(from, meta, first, &mut |bytes| {
@@ -58,7 +58,7 @@ fn a_transfer_that_broke_goes_on() {
     wait_for("it has the state", || {
         status(&newcomer.handle).0.count == 50
     });
-    let asked = asked.lock().unwrap().clone();
+    let asked = asked.lock().clone();
     let (index, _) = asked[0];
     assert_eq!(asked, [(index, 0), (index, 2)]);
     let mut members = members;

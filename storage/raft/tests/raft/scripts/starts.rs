@@ -29,9 +29,9 @@ fn a_restart_never_claims_more_than_the_log_has() {
         })
         .unwrap();
     open(&mut store, Start::Recover, None).unwrap();
-    let unclamped = std::panic::catch_unwind(move || {
+    let unclamped = std::panic::catch_unwind(std::panic::AssertUnwindSafe(move || {
         open(&mut store, Start::Recover, Some(Mutant::TrustCommit))
-    });
+    }));
     assert!(unclamped.is_err(), "raft-rs itself would panic");
 }
 

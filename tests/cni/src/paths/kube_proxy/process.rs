@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::process::{Child, Command};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 use std::{fs, thread};
 
 use berth_proto::v1::NodeFact;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::shell::run;
+use parking_lot::{Condvar, Mutex};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -179,7 +180,7 @@ impl Drop for KubeProxy {
 
 impl Api {
     fn put(&self, kind: Kind, is_gone: bool, mut object: Value) {
-        let mut events = self.events.lock().expect("no panic");
+        let mut events = self.events.lock();
         object["apiVersion"] = kind.0.into();
         object["kind"] = kind.1.into();
         object["metadata"]["resourceVersion"] = (events.len() + 1).to_string().into();
@@ -211,7 +212,7 @@ impl Api {
     }
 
     fn list(&self, kind: Kind) -> Value {
-        let events = self.events.lock().expect("no panic");
+        let events = self.events.lock();
         let own = events.iter().filter(|(of, _)| *of == kind);
         let last = BTreeMap::from_iter(
             own.map(|(_, event)| (event["object"]["metadata"]["name"].as_str(), event)),
@@ -228,11 +229,9 @@ impl Api {
 
     fn watch(&self, kind: Kind, mut version: usize, mut stream: &TcpStream) -> io::Result<()> {
         loop {
-            let events = self.events.lock().expect("no panic");
-            let events = self
-                .changed
-                .wait_while(events, |all| all.len() == version)
-                .expect("no panic");
+            let mut events = self.events.lock();
+            self.changed
+                .wait_while(&mut events, |all| all.len() == version);
             let own = events[version..].iter().filter(|(of, _)| *of == kind);
             let text = String::from_iter(own.map(|(_, event)| format!("{event}\n")));
             version = events.len();

@@ -3,7 +3,7 @@
 //! Two nodes are real, with 110 pods each. The others are a stream each, and their pods only binds in the ledger.
 
 use std::net::{IpAddr, UdpSocket};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use berth_client::Client;
@@ -11,6 +11,7 @@ use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::*;
 use berth_testkit_core::measurement::Target::AtMost;
 use berth_testkit_core::measurement::{Row, Section, percentile};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::{ROUNDS, exchanges_per_s, medians};
@@ -260,7 +261,7 @@ fn watch_as_other_nodes(kubernetes: &Kubernetes) -> ChangedAt {
             while let Ok(Some(update)) = updates.message().await {
                 has_rules |= !update.pods.is_empty();
                 if update.synced && std::mem::take(&mut has_rules) {
-                    changed_at.lock().expect("no panic")[at] = Some(Instant::now());
+                    changed_at.lock()[at] = Some(Instant::now());
                 }
             }
         });
@@ -271,7 +272,7 @@ fn watch_as_other_nodes(kubernetes: &Kubernetes) -> ChangedAt {
 
 /// Waits until all have had a change, and forgets it.
 fn last_change(changed_at: &ChangedAt) -> Instant {
-    let all = || changed_at.lock().expect("no panic");
+    let all = || changed_at.lock();
     until_within(PATIENCE, "all nodes have the change", || {
         all().iter().all(Option::is_some)
     });
@@ -325,7 +326,7 @@ fn change_ms(kubernetes: &Kubernetes, probe: &Probe) -> f64 {
 
 fn reached_all_ms(kubernetes: &Kubernetes, probe: &Probe, changed_at: &ChangedAt) -> f64 {
     let took = Vec::from_iter((0..CHANGES).map(|round| {
-        changed_at.lock().expect("no panic").fill(None);
+        changed_at.lock().fill(None);
         let (begun, shown) = toggle(kubernetes, probe, round, by_place("everywhere", "1"));
         shown.max(last_change(changed_at)) - begun
     }));

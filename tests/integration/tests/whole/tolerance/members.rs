@@ -6,7 +6,8 @@ use crate::programs::{client, world};
 use berth_proto::v1::*;
 use berth_testkit::polling::wait_for;
 use berth_testkit::process::{Cluster, Setup};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// Three that serve, of which a follower is killed and catches up, a fourth joins, and the leader is killed: all of it through
 /// proxies of this shape.
@@ -19,7 +20,7 @@ fn a_life(shape: Shape) {
         .peers_through(move |port| {
             let proxy = Proxy::before(port, shape.clone());
             let told = proxy.port;
-            made.lock().expect("nobody panicked").push(proxy);
+            made.lock().push(proxy);
             told
         });
     let mut cluster = Cluster::start_with(3, &setup).expect("a cluster");
@@ -45,7 +46,7 @@ fn a_life(shape: Shape) {
     add(&cluster, 220, 240);
     cluster.members()[0].restart().expect("started");
     cluster.wait_until_ready().expect("all serve");
-    let proxies = proxies.lock().expect("nobody panicked");
+    let proxies = proxies.lock();
     assert_eq!(proxies.len(), 4);
     wait_for("messages through every proxy", || {
         proxies.iter().all(|proxy| proxy.messages() > 10)

@@ -4,9 +4,10 @@ use berth_client::Client;
 use berth_proto::v1::*;
 use berth_testkit::polling::eventually;
 use berth_testkit::repetitions;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -72,11 +73,11 @@ impl Load {
         for task in self.tasks {
             task.await.expect("no panic");
         }
-        let take = |texts: &Mutex<Vec<String>>| texts.lock().expect("whole").clone();
+        let take = |texts: &Mutex<Vec<String>>| texts.lock().clone();
         Done {
             requests: self.shared.requests.load(Ordering::Relaxed),
             failures: take(&self.shared.failures),
-            stay: self.shared.stay.lock().expect("whole").clone(),
+            stay: self.shared.stay.lock().clone(),
             gone: take(&self.shared.gone),
         }
     }
@@ -122,7 +123,7 @@ async fn call(client: Client, shared: Arc<Shared>, caller: u64) {
         let container = format!("c{caller}-{number}");
         let answered = |failure: Option<String>| {
             shared.requests.fetch_add(1, Ordering::Relaxed);
-            shared.failures.lock().expect("whole").extend(failure);
+            shared.failures.lock().extend(failure);
         };
         match client.allocate(add(&container)).await {
             Err(error) => answered(Some(format!("ADD {container}: {error}"))),
@@ -130,7 +131,7 @@ async fn call(client: Client, shared: Arc<Shared>, caller: u64) {
                 answered(None);
                 let ips: Vec<String> = addresses(&response);
                 if number.is_multiple_of(STAYS) {
-                    let mut stay = shared.stay.lock().expect("whole");
+                    let mut stay = shared.stay.lock();
                     stay.insert(container.clone(), ips.join(","));
                 } else {
                     let released = client.release(del(&container)).await;
@@ -138,7 +139,7 @@ async fn call(client: Client, shared: Arc<Shared>, caller: u64) {
                         .err()
                         .map(|error| format!("DEL {container}: {error}"));
                     answered(failure);
-                    shared.gone.lock().expect("whole").push(container);
+                    shared.gone.lock().push(container);
                 }
             }
         }

@@ -18,7 +18,7 @@ use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::features::announce::defence::Action;
 use crate::kernel::neighbour::{self, Listener, NeighbourMessage};
-use crate::mutex::Mutex;
+use parking_lot::Mutex;
 
 /// The pause after each batch of frames, which limits the CPU time that a flood can consume.
 const BATCH_PAUSE: Duration = Duration::from_millis(20);

@@ -8,7 +8,8 @@ use super::{Base, Key, Source};
 use crate::error::Error;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 /// The renewal of a temporary key starts with the first call in this period before the key expires.
@@ -118,7 +119,7 @@ impl Credentials {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

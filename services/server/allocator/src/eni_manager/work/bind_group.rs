@@ -4,7 +4,8 @@
 use berth_actors::{Reply, Unanswered};
 use berth_domain::id::AttachmentKey;
 use berthd_replica::failure::Failure;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
 
 #[derive(Debug)]
 pub(in crate::eni_manager) struct BindGroup {
@@ -61,7 +62,7 @@ pub(in crate::eni_manager) fn split_reply<T: Send + 'static>(
     let reply_for = |place| {
         let missing = Arc::clone(&missing);
         Reply::call(move |answer: Result<Result<T, Failure>, Unanswered>| {
-            let mut missing = missing.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut missing = missing.lock();
             missing.take(place, answer);
         })
     };

@@ -13,7 +13,7 @@ use berth_raft::replica::input::Change;
 use berth_raft::replica::output::ChangeRefused;
 use berth_raft::status::Status;
 use berthd_replica::failure::Failure;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
@@ -247,10 +247,8 @@ impl Membership {
         }
     }
 
-    fn under_way(&self) -> std::sync::MutexGuard<'_, UnderWay> {
-        self.under_way
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn under_way(&self) -> parking_lot::MutexGuard<'_, UnderWay> {
+        self.under_way.lock()
     }
 
     async fn change_in_raft(&self, change: Change) -> Result<(), Failure> {

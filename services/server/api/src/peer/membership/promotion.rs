@@ -10,7 +10,6 @@ use berth_raft::replica::output::ChangeRefused;
 use berth_raft::status::Status;
 use berthd_replica::ticker;
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{info, warn};
@@ -105,12 +104,7 @@ impl Membership {
     /// Returns the voter that this learner replaces: the one it named when it joined, or else the
     /// voter with the same name.
     fn replaced_by(&self, learner: u64, voters: &[u64]) -> Option<u64> {
-        let requested = self
-            .replaces
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&learner)
-            .copied();
+        let requested = self.replaces.lock().get(&learner).copied();
         let addresses = self.registry.addresses();
         let name = |id: u64| {
             addresses

@@ -8,7 +8,6 @@ use super::{LeaderList, Registry};
 use crate::peer::Address;
 use berth_domain::id::{Endpoint, MemberId, Revision};
 use serde::{Deserialize, Serialize};
-use std::sync::PoisonError;
 use uuid::Uuid;
 
 /// The members that an earlier run of this server saved to disk.
@@ -41,7 +40,7 @@ struct Line {
 impl Registry {
     /// Serialises the known members as JSON, in the format that [`SavedMembers::read`] parses.
     pub fn to_saved_json(&self, cluster: &str) -> String {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         let line = |address: &Address, store| Line {
             id: address.member.0,
             name: address.name.clone(),

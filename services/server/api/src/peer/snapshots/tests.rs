@@ -4,7 +4,8 @@ use super::*;
 use berth_proto::peer::v1::peer_server::{Peer, PeerServer};
 use berth_proto::peer::v1::*;
 use futures::stream::{self, BoxStream, StreamExt};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
@@ -53,9 +54,9 @@ impl Peer for Flaky {
         request: Request<FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         let first = request.into_inner().first_chunk;
-        self.asked.lock().expect("whole").push(first);
+        self.asked.lock().push(first);
         let first = if self.knows_no_first_chunk { 0 } else { first };
-        let step = self.steps.lock().expect("whole").pop();
+        let step = self.steps.lock().pop();
         let (count, then) = step.unwrap_or((CHUNKS, Then::Ends));
         let end = CHUNKS.min(first + count);
         let mut parts: Vec<_> = (first..end).map(|number| Ok(part(number))).collect();
@@ -124,7 +125,7 @@ fn flaky(steps: &[(u32, Then)]) -> Flaky {
     let flaky = Flaky::default();
     let mut steps = steps.to_vec();
     steps.reverse();
-    *flaky.steps.lock().expect("whole") = steps;
+    *flaky.steps.lock() = steps;
     flaky
 }
 
@@ -142,7 +143,7 @@ async fn a_broken_stream_goes_on() {
     let (came, ended) = fetched(flaky.clone(), 0).await;
     ended.expect("all of it");
     assert_eq!(came, chunks(0));
-    assert_eq!(*flaky.asked.lock().expect("whole"), [0, 1, 2, 2, 3]);
+    assert_eq!(*flaky.asked.lock(), [0, 1, 2, 2, 3]);
 }
 
 /// Promise: what the driver has from an earlier try is not asked for again, and skipped if the sender begins at the
@@ -157,7 +158,7 @@ async fn an_earlier_beginning_counts() {
         let (came, ended) = fetched(flaky.clone(), 3).await;
         ended.expect("all of it");
         assert_eq!(came, chunks(3));
-        assert_eq!(*flaky.asked.lock().expect("whole"), [3]);
+        assert_eq!(*flaky.asked.lock(), [3]);
     }
 }
 
@@ -166,10 +167,7 @@ async fn an_earlier_beginning_counts() {
 async fn a_hopeless_fetch_ends() {
     let gone = flaky(&[(1, Then::Breaks(Code::NotFound))]);
     let (came, ended) = fetched(gone.clone(), 0).await;
-    assert_eq!(
-        (came.len(), gone.asked.lock().expect("whole").len()),
-        (1, 1)
-    );
+    assert_eq!((came.len(), gone.asked.lock().len()), (1, 1));
     assert!(
         matches!(ended, Err(Error::Broken { at: 1, .. })),
         "{ended:?}"
@@ -177,6 +175,6 @@ async fn a_hopeless_fetch_ends() {
     let breaks = flaky(&vec![(0, Then::Breaks(Code::Unavailable)); 9]);
     let (came, ended) = fetched(breaks.clone(), 0).await;
     assert!(ended.is_err() && came.is_empty());
-    let asked = breaks.asked.lock().expect("whole").len();
+    let asked = breaks.asked.lock().len();
     assert_eq!(asked, BREAKS_MAX as usize);
 }

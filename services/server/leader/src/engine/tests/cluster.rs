@@ -15,10 +15,11 @@ use berthd_allocator::sessions::Times;
 use berthd_replica::history::{Fetched, Source};
 use berthd_replica::machine::Handle;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::Path;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::task::LocalSet;
@@ -162,7 +163,7 @@ impl Cluster {
             store,
             backend: engine.backend(),
         };
-        self.wires.ends.lock().expect("whole").insert(id, end);
+        self.wires.ends.lock().insert(id, end);
         self.engines.insert(id, engine);
     }
 
@@ -191,7 +192,7 @@ impl Cluster {
 
     /// Ends one in order, without a hand-over.
     pub async fn end(&mut self, id: u64) {
-        self.wires.ends.lock().expect("whole").remove(&id);
+        self.wires.ends.lock().remove(&id);
         let engine = self.engines.remove(&id).expect("runs");
         engine.shutdown().await;
     }
@@ -235,25 +236,20 @@ fn options() -> Options {
 
 impl Wires {
     pub fn cut(&self, id: u64) {
-        self.cut.lock().expect("whole").insert(id);
+        self.cut.lock().insert(id);
     }
 
     pub fn mend(&self, id: u64) {
-        self.cut.lock().expect("whole").remove(&id);
+        self.cut.lock().remove(&id);
     }
 
     fn is_cut(&self, id: u64) -> bool {
-        self.cut.lock().expect("whole").contains(&id)
+        self.cut.lock().contains(&id)
     }
 
     fn end(&self, from: u64, to: u64) -> Option<End> {
         let reached = !self.is_cut(from) && !self.is_cut(to);
-        self.ends
-            .lock()
-            .expect("whole")
-            .get(&to)
-            .filter(|_| reached)
-            .cloned()
+        self.ends.lock().get(&to).filter(|_| reached).cloned()
     }
 }
 
@@ -261,13 +257,7 @@ impl Wires {
 
 impl Transport for Wire {
     fn send(&mut self, to: u64, messages: Vec<Bytes>) {
-        let own = self
-            .wires
-            .ends
-            .lock()
-            .expect("whole")
-            .get(&self.from)
-            .map(|end| end.store);
+        let own = self.wires.ends.lock().get(&self.from).map(|end| end.store);
         if let (Some(store), Some(end)) = (own, self.wires.end(self.from, to)) {
             let sender = Sender {
                 member: self.from,
@@ -306,14 +296,7 @@ impl SnapshotSource for Wire {
 impl Source for Wire {
     fn fetch(&mut self, first: u64, last: u64) -> Result<Fetched, Failure> {
         use berth_domain::id::Revision;
-        let others: Vec<u64> = self
-            .wires
-            .ends
-            .lock()
-            .expect("whole")
-            .keys()
-            .copied()
-            .collect();
+        let others: Vec<u64> = self.wires.ends.lock().keys().copied().collect();
         let others = others.into_iter().filter(|id| *id != self.from);
         for end in others.filter_map(|id| self.wires.end(self.from, id)) {
             let runtime = tokio::runtime::Builder::new_current_thread()

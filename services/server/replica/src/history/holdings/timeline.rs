@@ -14,8 +14,9 @@ use berth_domain::event::EventGroup;
 use berth_domain::id::{NodeId, NodeName, Revision, VSwitchId, VSwitchName};
 use berth_domain::row::{Change, Node, Reservation};
 use berth_store::history::{Scan, Term};
+use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// An address range, and the id of its holder. The holder is either the vSwitch that reserves the
@@ -95,7 +96,7 @@ impl Reader {
         revision: Revision,
         deadline: Option<Instant>,
     ) -> Result<Option<MutexGuard<'_, Timeline>>, Failure> {
-        let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut timeline = self.timeline.lock();
         if timeline.trim(self.store.floor()) {
             // Old events have been deleted, so rebuild the cache of removed nodes' names from the
             // remaining ones. Otherwise the cache would grow with every node that ever existed.

@@ -89,12 +89,7 @@ fn a_snapshot_waits_for_the_history() {
         .restore(6, &mut chunks.clone().into_iter())
         .expect("restored");
     assert_eq!(other.digest(), machine.digest());
-    let restored = other
-        .restored()
-        .lock()
-        .expect("whole")
-        .take()
-        .expect("told");
+    let restored = other.restored().lock().take().expect("told");
     assert_eq!(
         (restored.place.index, restored.place.revision),
         (6, Revision(1))

@@ -27,7 +27,7 @@ impl SnapshotSource for Breaking {
         first: u32,
         chunk: &mut dyn FnMut(Bytes) -> Result<(), FetchError>,
     ) -> Result<(), FetchError> {
-        self.asked.lock().unwrap().push((from, first));
+        self.asked.lock().push((from, first));
         let breaks_after = self.breaks_after.pop().unwrap_or(usize::MAX);
         let rest = self.chunks.iter().skip(first as usize);
         for (number, bytes) in rest.enumerate() {
@@ -81,7 +81,7 @@ fn a_fetch_goes_on_where_it_was() {
         fetcher.fetch_all_chunks(&weak, 2, &meta(9)).unwrap(),
         chunks()
     );
-    assert_eq!(*asked.lock().unwrap(), [(1, 0), (1, 1), (2, 2)]);
+    assert_eq!(*asked.lock(), [(1, 0), (1, 1), (2, 2)]);
 }
 
 /// Promise: a beginning is never used for another snapshot, nor for one of the same index with other contents.
@@ -97,7 +97,7 @@ fn another_snapshot_begins_anew() {
         fetcher.fetch_all_chunks(&weak, 1, &meta(12)).unwrap(),
         chunks()
     );
-    assert_eq!(*asked.lock().unwrap(), [(1, 0), (1, 0), (1, 0)]);
+    assert_eq!(*asked.lock(), [(1, 0), (1, 0), (1, 0)]);
 }
 
 /// Promise: a whole that does not match its checksum is refused and forgotten, or it would be completed wrongly for ever.
@@ -114,5 +114,5 @@ fn a_wrong_whole_is_forgotten() {
             "the received snapshot does not match its checksum"
         );
     }
-    assert_eq!(*asked.lock().unwrap(), [(1, 0), (1, 0)]);
+    assert_eq!(*asked.lock(), [(1, 0), (1, 0)]);
 }
