@@ -33,7 +33,7 @@ kubectl() {
 guide() { # HEADING [PATTERN]: runs the section's commands, or those from the line that matches
   local commands
   commands=$(awk -v heading="## $1" -v from="${2:-.}" '/^## / { is_here = $0 == heading } /^```/ { is_code = $0 == "```sh"; next }
-    is_here && is_code && (has_begun || $0 ~ from) { has_begun = 1; print }' deploy/docs/alibaba.md)
+    is_here && is_code && (has_begun || $0 ~ from) { has_begun = 1; print }' deploy/docs/start/alibaba.md)
   eval "${commands:?the guide has no commands under $1}"
 }
 

@@ -11,7 +11,7 @@ export CONTAINERD_BIN=$fetched/containerd/usr/bin
 . "$(dirname "$0")/testing.sh"
 . "$HARNESS/dns.sh"
 cd "$HARNESS/../.."
-GUIDE=deploy/docs/try-it.md
+GUIDE=deploy/docs/start/try-it.md
 # The guide sets them.
 NODE='' ADDRESS=''
 
