@@ -6,7 +6,7 @@
 # ../owners.sh runs it on the cluster NAME.
 set -euo pipefail
 . "$(dirname "$0")/../env.sh"
-GUIDE=$HARNESS/../../deploy/docs/static-addresses.md
+GUIDE=$HARNESS/../../deploy/docs/addresses/static-addresses.md
 ADDRESS=10.144.1.30 LIMIT_SECONDS=30
 # What the guide leaves to its reader.
 export APP=localhost/busybox:1 NODE=n1
