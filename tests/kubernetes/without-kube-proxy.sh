@@ -17,7 +17,7 @@ LOAD=$HARNESS/without-kube-proxy.py
 # kube-proxy is no DaemonSet here, so this runs only the commands about Berth.
 guide() { # HEADING
   local commands
-  commands=$(sed -n "/^## $1/,/^## /p" deploy/docs/without-kube-proxy.md | grep -E '^ +(helm|kubectl --namespace berth) ')
+  commands=$(sed -n "/^## $1/,/^## /p" deploy/docs/network/services.md | grep -E '^ +(helm|kubectl --namespace berth) ')
   outside bash -ec "$commands" >/dev/null
   retry "$PATIENCE" berthctl check || berthctl check
 }
