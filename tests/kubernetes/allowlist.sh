@@ -7,14 +7,13 @@
 set -euo pipefail
 programs=$(realpath "${1:?usage: allowlist.sh FOLDER [HELM-ARGUMENT...]}")
 export NAME=${NAME:-allow-$$} NODES=2 STACK=dual CNI_BIN=none TOPOLOGY=lan LEAN=1 PATIENCE=120
-export GUIDE=deploy/docs/own-address.md
 . "$(dirname "$0")/partner.sh"
 
 blames_password() { [[ $(kubectl get bgppeer router --output wide) == *Warning*password* ]]; }
 
 start_pod() {
   kubectl create namespace "$VSWITCH" >/dev/null
-  guide "1. Claim the address" >/dev/null
+  guide "A pod's own address" >/dev/null
   kubectl create service clusterip sip --tcp 80 >/dev/null
   addresses[$VSWITCH]="$ADDRESS $(kubectl get pod sip-0 --output 'jsonpath={.status.podIPs[1].ip}')"
 }
@@ -29,7 +28,7 @@ in_default() { VSWITCH=default "$@"; }
 runs_on() { [ "$(kubectl get pod sip-0 --output 'jsonpath={.spec.nodeName} {.status.phase}')" = "$1 Running" ]; }
 was_called_by() { [[ $(kubectl logs sip-0 | tr -d '[]') == *"$1:"* ]]; }
 is_reached() { [[ $(kubectl berth explain default/sip-0) == *"$ADDRESS is reached"* ]]; }
-try_guide() { admit; guide "3. Try it"; }
+try_guide() { admit; guide "Try the pod's own address"; }
 
 try_pod() { # NODE
   local host

@@ -7,7 +7,6 @@
 set -euo pipefail
 programs=$(realpath "${1:?usage: egress.sh FOLDER [HELM-ARGUMENT...]}")
 export NAME=${NAME:-egress-$$} NODES=3 STACK=dual CNI_BIN=none TOPOLOGY=lan LEAN=1 PATIENCE=120
-export GUIDE=deploy/docs/shared-address.md
 . "$(dirname "$0")/partner.sh"
 LOG=$STATE/partner.log
 
@@ -18,7 +17,7 @@ has_one_announcer() { [ "$(claim .status.node)" = "$(claim '.status.egress.annou
 
 start_replicas() {
   kubectl create namespace "$VSWITCH" >/dev/null
-  guide "1. Claim the address" >/dev/null
+  guide "One outgoing address for many pods" >/dev/null
   addresses[$VSWITCH]=$(claim '.status.addresses[*]')
   kubectl run ordinary --image "$APP" -- sh -c 'trap exit TERM; sleep 365d & wait' >/dev/null
   kubectl wait --for=condition=Ready pod/ordinary --timeout=300s >/dev/null
@@ -33,7 +32,7 @@ try_replicas() {
     for pod in $(replicas); do [ "$(call_partner "$pod" "$host")" = partner ]; done
     is_refused ordinary "$host"
   done
-  guide "3. Try it"
+  guide "Try the shared address"
 }
 
 # A pod sends its name again only after the answer to the last one, and never connects again.

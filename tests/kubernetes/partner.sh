@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# What the tests of the two allowlist guides share: their commands, the nodes' router, and the host behind it.
-# Set GUIDE to the guide's page. Headings are looked up there and in allowlist.md, which sets up the subnet.
+# What the two tests of the allowlist guide share: its commands, the nodes' router, and the host behind it.
+# Headings are looked up in the guide and in the page on BGP, which configures the router.
 ROUTER=${ROUTER:-BIRD}
 ROUTER=${ROUTER^^}
 [[ $ROUTER =~ ^(BIRD|FRR)$ ]] || { echo "set ROUTER to BIRD or FRR" >&2; exit 2; }
@@ -22,7 +22,7 @@ kubectl() {
 }
 code_under() { # HEADING: prints the section's code, for a dual-stack cluster and the test's namespaces
   awk -v heading="$1" 'FNR == 1 { is_here = 0 } sub(/^##+ /, "") { is_here = $0 == heading } /^```/ { is_code = !is_code; next }
-    is_here && is_code { sub(/# ipv6Cidr/, "ipv6Cidr"); sub(/namespaces: \[default/, "namespaces: [office, public"); print }' deploy/docs/allowlist.md "${GUIDE:?}"
+    is_here && is_code { sub(/# ipv6Cidr/, "ipv6Cidr"); sub(/namespaces: \[default/, "namespaces: [office, public"); print }' deploy/docs/outside/{allowlist,bgp}.md
 }
 guide() { # HEADING
   local commands
@@ -57,7 +57,7 @@ start_router() {
 }
 call_partner() { kubectl exec "$1" -- timeout 4 wget -qO- "http://$2:8080/"; } # POD HOST
 is_refused() { [[ $(call_partner "$@" 2>&1) == *"Connection refused"* ]]; }
-admit() { nft flush ruleset; guide "2. Admit the address in the firewall"; }
+admit() { nft flush ruleset; guide "Admit the address in the firewall"; }
 await_rollout() { kubectl --namespace berth rollout status statefulset,deployment,daemonset --timeout=400s >/dev/null; }
 
 install_on_lan() { # FOLDER [HELM-ARGUMENT...]
