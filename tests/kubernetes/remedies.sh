@@ -12,7 +12,7 @@ export NAME=${NAME:-remedies-$$} NODES=1 STRICT=1 PROXY=none API_PORT=8443 LEAN=
 . "$HARNESS/pods.sh"
 cd "$HARNESS/../.."
 PATIENCE=300
-section=$(sed -n '/^## The installation does not come up/,/^## /p' deploy/docs/troubleshooting.md)
+section=$(sed -n '/^## The installation does not come up/,/^## /p' deploy/docs/operate/troubleshooting.md)
 export REPOSITORY=localhost/berth API_HOST=$API TAINT=dedicated NODE_NETWORK=198.51.100.0/24
 tried=()
 
