@@ -15,7 +15,7 @@ export NAME=${NAME:-first-$$} NODES=2 LEAN=1 PATIENCE=240
 . "$HARNESS/pods.sh"
 . "$HARNESS/networks.sh"
 readme=$HARNESS/../../README.md
-annotation=$(grep --only-matching --max-count=1 'berth.io/static-address: [a-z]*' "$readme" | sed 's/: /=/')
+annotation=$(grep --only-matching --max-count=1 'berth.io/static-address=[a-z]*' "$readme")
 
 install_as_in_readme() {
   local command
@@ -128,6 +128,13 @@ kubectl create --filename - >/dev/null <<<'{"apiVersion": "berth.io/v1beta1", "k
 retry "$PATIENCE" has_address second-0 10.144.200.7
 retry "$PATIENCE" answers_from second client 10.144.200.7
 kubectl delete statefulsets,ipclaimtemplates --all --cascade=foreground >/dev/null
+
+step "the README's first example"
+example=$(sed -n '/^start_db() {/,/^kubectl uncordon/p' "$readme")
+places=$(bash -euo pipefail -c "${example//nginx:alpine/localhost/busybox:1}" | grep -E '^[a-z0-9-]+ +[0-9.]+$')
+[ "$(awk '{ nodes[$1]; addresses[$2] } END { print length(nodes), length(addresses) }' <<<"$places")" = "2 1" ] ||
+  fail "the pod should have one address on two nodes, but had: $places"
+kubectl delete pod db >/dev/null
 
 step "a static pod moves from n1 to n2"
 start_web static n1 "--annotations=$annotation"

@@ -3,6 +3,7 @@
 //! Knows nothing of what the code does, and links nothing of ours. `tests/repository/structure.rs` runs every check on this
 //! repository; beside each check stands a test that runs it on a made-up bad tree, to show that it would fail.
 
+pub mod links;
 pub mod manifest;
 pub mod tree;
 

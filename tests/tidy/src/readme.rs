@@ -1,11 +1,12 @@
-//! The code map is whole, and what the README and the pages in deploy/ name is there. (Its `berthctl` and `cargo xtask` lines are parsed by
-//! those programs' own tests.)
+//! Checks that the code map and the manual's index are whole, and that the packages that pages name
+//! exist. berthctl and xtask parse the pages' commands in their own tests.
 
+use crate::links::{links, resolve};
 use crate::manifest;
 use crate::tree::Tree;
 
 const MANUAL: &str = "deploy/docs/";
-const CODE_MAP: &str = "deploy/docs/architecture.md";
+const CODE_MAP: &str = "deploy/docs/project/architecture.md";
 const SERVICES_INDEX: &str = "services/README.md";
 const INDEX: &str = "deploy/docs/README.md";
 
@@ -37,7 +38,7 @@ pub fn code_map(tree: &Tree) -> Vec<String> {
         .collect()
 }
 
-/// Every relative link, and every `-p package` of a command, names something that is there.
+/// Every `-p package` of a command names a member of the workspace.
 pub fn what_it_names(tree: &Tree) -> Vec<String> {
     if tree.text("README.md").is_none() {
         return vec!["README.md is missing".to_owned()];
@@ -47,12 +48,6 @@ pub fn what_it_names(tree: &Tree) -> Vec<String> {
         .unwrap_or_default();
     let mut findings = Vec::new();
     for (page, text) in pages(tree) {
-        let targets =
-            links(text).filter(|target| !target.contains("://") && !target.starts_with('#'));
-        let dead = targets
-            .map(|target| target.split('#').next().unwrap_or(target))
-            .filter(|path| !leads_somewhere(tree, page, path));
-        findings.extend(dead.map(|path| format!("{page} links to {path}, which is not there")));
         let commands = text.split(" -p ").skip(1);
         let unknown = commands
             .filter_map(|rest| rest.split([' ', '\n', '`']).next())
@@ -61,28 +56,6 @@ pub fn what_it_names(tree: &Tree) -> Vec<String> {
             unknown
                 .map(|package| format!("{page} names the package {package}, which is not there")),
         );
-    }
-    findings
-}
-
-/// Every link to a section of a page names one of that page's headings.
-pub fn sections(tree: &Tree) -> Vec<String> {
-    let mut findings = Vec::new();
-    for (page, text) in tree.files().filter(|(path, _)| path.ends_with(".md")) {
-        let local = links(text).filter(|link| !link.contains("://"));
-        for (file, section) in local.filter_map(|link| link.split_once('#')) {
-            let path = match file {
-                "" => Some(page.to_owned()),
-                _ => resolve(page, file),
-            };
-            let target = path.filter(|path| path.ends_with(".md"));
-            let target = target.and_then(|path| tree.text(&path));
-            if target.is_some_and(|target| !anchors(target).any(|anchor| anchor == section)) {
-                findings.push(format!(
-                    "{page} links to {file}#{section}, but that page has no such heading"
-                ));
-            }
-        }
     }
     findings
 }
@@ -123,56 +96,15 @@ fn is_guide(path: &str) -> bool {
     path.starts_with("deploy/") && path.ends_with(".md")
 }
 
-/// Whether a link on that page, relative to its folder, names a file or a folder.
-fn leads_somewhere(tree: &Tree, page: &str, link: &str) -> bool {
-    resolve(page, link).is_some_and(|path| {
-        let inside = format!("{path}/");
-        tree.files()
-            .any(|(file, _)| file == path || file.starts_with(&inside))
-    })
-}
-
-/// A link's path from the repository's root; none if it leaves the repository.
-fn resolve(page: &str, link: &str) -> Option<String> {
-    let mut folders: Vec<&str> = page.split('/').collect();
-    folders.pop();
-    for part in link.trim_end_matches('/').split('/') {
-        match part {
-            ".." if folders.pop().is_none() => return None,
-            ".." | "." => {}
-            name => folders.push(name),
-        }
-    }
-    Some(folders.join("/"))
-}
-
-/// The anchors that GitHub makes of a page's headings.
-fn anchors(text: &str) -> impl Iterator<Item = String> {
-    let prose = text.split("```").step_by(2).flat_map(str::lines);
-    prose.filter(|line| line.starts_with('#')).map(|line| {
-        let title = line.trim_start_matches('#').trim().to_lowercase();
-        let is_kept = |letter: &char| letter.is_alphanumeric() || "-_".contains(*letter);
-        title.replace(' ', "-").chars().filter(is_kept).collect()
-    })
-}
-
-/// The targets of `[text](target)`.
-fn links(text: &str) -> impl Iterator<Item = &str> {
-    text.split("](")
-        .skip(1)
-        .filter_map(|rest| rest.split(')').next())
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{code_map, index, no_open_figure, sections, what_it_names};
+    use super::{code_map, index, no_open_figure, what_it_names};
     use crate::tree::Tree;
 
-    /// Promise (negative control): a member missing from the map, a dead link, an unknown package and an open figure are found.
+    /// Promise (negative control): a member missing from the map, an unknown package and an open figure are found.
     #[test]
     fn untrue_words_are_found() {
-        let readme = "see [this](services/gone.md) and [that](proto/src/lib.rs#x)\n\
-                      run `cargo test -p nobody`, then `cargo test -p p`\n<!-- figure: p50 -->\n";
+        let readme = "run `cargo test -p nobody`, then `cargo test -p p`\n<!-- figure: p50 -->\n";
         let tree = Tree::made_up([
             (
                 "Cargo.toml",
@@ -183,33 +115,25 @@ mod tests {
             ("services/a/Cargo.toml", "[package]\nname = \"a\""),
             ("README.md", readme),
             (super::CODE_MAP, "| `proto/` | the wire |"),
-            ("deploy/guide.md", "[up](../README.md), [beside](README.md)"),
         ]);
         assert_eq!(
             code_map(&tree),
             ["services/README.md: add a row for `services/a`"]
         );
         let findings = what_it_names(&tree);
-        assert_eq!(findings.len(), 3, "{findings:?}");
+        assert_eq!(findings.len(), 1, "{findings:?}");
         assert_eq!(no_open_figure(&tree).len(), 1);
     }
 
-    /// Promise (negative control): a link to a heading that is gone, and a page that the index lacks, are found.
+    /// Promise (negative control): a page that the index lacks is found.
     #[test]
-    fn lost_sections_and_pages_are_found() {
+    fn an_unlisted_page_is_found() {
         let tree = Tree::made_up([
-            (
-                "deploy/docs/README.md",
-                "[a](a.md#why-not-berthctl), [b](a.md#comment)",
-            ),
-            (
-                "deploy/docs/a.md",
-                "## Why not `berthctl`?\n```sh\n# comment\n```\n",
-            ),
-            ("deploy/docs/b.md", "# Here\n[up](#here)"),
+            ("deploy/docs/README.md", "[a](use/a.md#why)"),
+            ("deploy/docs/use/a.md", ""),
+            ("deploy/docs/use/b.md", ""),
         ]);
-        let (lost, unlisted) = (sections(&tree), index(&tree));
-        assert!(lost.len() == 1 && lost[0].contains("#comment"), "{lost:?}");
+        let unlisted = index(&tree);
         assert!(
             unlisted.len() == 1 && unlisted[0].contains("b.md"),
             "{unlisted:?}"

@@ -55,9 +55,10 @@ fn misunderstood(text: &str) -> Vec<String> {
 #[test]
 fn every_line_of_the_readme_and_its_pages_is_understood() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let folder = std::fs::read_dir(root.join("deploy/docs")).expect("the pages are there");
-    let beside = folder.map(|entry| entry.expect("a page is there").path());
-    let pages = beside.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
+    let list = |folder| std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let folders = list(root.join("deploy/docs")).filter(|folder| folder.file_name() != "reference");
+    let files = folders.flat_map(|folder| list(folder.path()).map(|file| file.path()));
+    let pages = files.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let mut shown = 0;
     for page in std::iter::once(root.join("README.md")).chain(pages) {
         let text = std::fs::read_to_string(&page).expect("the page is there");

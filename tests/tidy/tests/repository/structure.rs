@@ -2,7 +2,8 @@
 
 use berth_tidy::tree::Tree;
 use berth_tidy::{
-    arrows, circles, deploy, doors, heads, layout, lengths, planted, promises, prose, readme, words,
+    arrows, circles, deploy, doors, heads, layout, lengths, links, planted, promises, prose,
+    readme, words,
 };
 
 fn holds(check: fn(&Tree) -> Vec<String>) {
@@ -104,16 +105,22 @@ fn the_code_map_is_whole() {
     holds(readme::code_map);
 }
 
-/// Promise: what the README links to and runs is there.
+/// Promise: the packages that the README and the manual run are there.
 #[test]
 fn what_the_readme_names_is_there() {
     holds(readme::what_it_names);
 }
 
-/// Promise: a link to a section leads to a heading.
+/// Promise: every link on a page leads to a file or a heading.
 #[test]
-fn linked_sections_are_there() {
-    holds(readme::sections);
+fn links_lead_somewhere() {
+    holds(links::on_pages);
+}
+
+/// Promise: every page of the manual that a message, alert or value names is there.
+#[test]
+fn messages_name_existing_pages() {
+    holds(links::to_the_manual);
 }
 
 /// Promise: the prose of the README and the manual is wrapped.

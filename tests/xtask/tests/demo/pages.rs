@@ -41,7 +41,7 @@ fn blocks(page: &str, heading: &str, language: &str) -> Vec<String> {
 }
 
 fn start_command() -> String {
-    blocks("README.md", "Three examples", "sh").concat()
+    blocks("README.md", "Without a cluster", "sh").concat()
 }
 
 struct Example {
@@ -63,7 +63,7 @@ fn examples() -> Vec<Example> {
             shown: shown.map(str::to_owned).collect(),
         }
     };
-    let blocks = blocks("README.md", "Three examples", "console");
+    let blocks = blocks("README.md", "Without a cluster", "console");
     blocks.iter().map(parse).collect()
 }
 
@@ -109,7 +109,7 @@ fn without_numbers(text: &str) -> String {
     Vec::from_iter(words).join(" ")
 }
 
-/// Promise: after the README's start command, its three examples print what it shows, and `demo stop` leaves nothing.
+/// Promise: after the README's start command, its examples without a cluster print what it shows, and `demo stop` leaves nothing.
 #[test]
 #[ignore = "needs root, grpcurl and jq"]
 fn the_readmes_examples_work() {
@@ -127,10 +127,10 @@ fn the_readmes_examples_work() {
     }
 }
 
-/// Promise: the first example also works after "Start a server". Control: before that section's commands it is refused.
+/// Promise: the shim's example also works after "Start a server". Control: before that section's commands it is refused.
 #[test]
 #[ignore = "needs root, grpcurl and jq"]
-fn the_guides_server_is_ready_for_the_first_example() {
+fn the_guides_server_is_ready_for_the_shims_example() {
     let example = examples().remove(0);
     let guide = blocks("deploy/docs/getting-started.md", "Start a server", "sh");
     let control = format!("if {}; then exit 1; fi", example.command);
