@@ -210,15 +210,7 @@ impl Agent {
 
     /// Returns the agent's resident anonymous memory.
     pub fn own_kb(&self) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()));
-        let status = status.expect("it runs");
-        let line = status
-            .lines()
-            .find_map(|line| line.strip_prefix("RssAnon:"));
-        let number = line.and_then(|line| line.split_whitespace().next());
-        number
-            .and_then(|number| number.parse().ok())
-            .expect("a number")
+        self.process.anonymous_kib()
     }
 
     /// Returns the part of [`Self::own_kb`] that consists of changed pages of the program's file.

@@ -120,6 +120,11 @@ impl Berthd {
         self.process.signal(signal).expect("the signal is sent");
     }
 
+    /// Returns the server's resident anonymous memory.
+    pub fn anonymous_kib(&self) -> u64 {
+        self.process.anonymous_kib()
+    }
+
     /// A connection to its client port.
     pub async fn channel(&self) -> Channel {
         let endpoint = Endpoint::from_shared(self.client.clone()).expect("an endpoint");

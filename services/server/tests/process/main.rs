@@ -32,6 +32,7 @@ mod limits;
 mod load;
 mod machines;
 mod members;
+mod memory;
 mod metrics;
 mod multus;
 mod named;

@@ -80,6 +80,14 @@ impl Process {
         self.child.id()
     }
 
+    /// Returns the process's resident anonymous memory.
+    pub fn anonymous_kib(&self) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).expect("it runs");
+        let (_, rest) = status.split_once("RssAnon:").expect("the line");
+        let number = rest.split_whitespace().next().expect("a number");
+        number.parse().expect("a number")
+    }
+
     pub fn log(&self) -> &Log {
         &self.log
     }
