@@ -84,9 +84,9 @@ mod withhold;
 use crate::command::{Command, Proposal};
 use crate::id::{NodeId, Revision, VSwitchId};
 use crate::ledger::{Ledger, nodes, vswitches};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::Change;
-use crate::version::V5;
 
 pub use begin_job::{DETACHED_ADDRESSES_MAX, JOB_ADDRESSES_MAX};
 pub(crate) use bind::addresses::is_shared_eni_primary;
@@ -295,16 +295,15 @@ impl<'a> Context<'a> {
     }
 
     /// Returns a number that is unique to this cluster and revision, for uses such as
-    /// [`crate::row::Job::nonce`]. Returns 0 before cluster version 5.
+    /// [`crate::row::Job::nonce`].
     ///
     /// The number is taken from the hash of the whole history. That hash differs between clusters,
     /// because the first events contain timestamps and the IDs of the servers' data directories.
     fn nonce(&self) -> u64 {
-        let [a, b, c, d, e, f, g, h, ..] = self.ledger.chain().0;
-        if self.ledger.version() >= V5 {
-            u64::from_be_bytes([a, b, c, d, e, f, g, h]).max(1)
-        } else {
-            0
+        if legacy::omits_nonces(self.ledger) {
+            return 0;
         }
+        let [a, b, c, d, e, f, g, h, ..] = self.ledger.chain().0;
+        u64::from_be_bytes([a, b, c, d, e, f, g, h]).max(1)
     }
 }

@@ -59,9 +59,9 @@ use crate::apply::{self, Context};
 use crate::command::{Command, Header, Proposal};
 use crate::event::{Chain, EventGroup, next_chain_hash};
 use crate::id::{ClusterId, MemberId, Revision};
+use crate::legacy;
 use crate::outcome::Answer;
 use crate::row::{Cluster, Member};
-use crate::version::V5;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -227,13 +227,12 @@ impl Ledger {
 
     /// Advances the ledger's clocks to the times of a log entry.
     ///
-    /// The wall time ignores small steps backwards. From cluster version 5 on, it does follow a
-    /// step that is larger than `CLOCKS_DIFFER_MS`. In earlier versions it never decreased. So if a
-    /// leader's clock was briefly ahead, the wall time stayed wrong until real time caught up.
+    /// The wall time ignores small steps backwards, but follows a step that is larger than
+    /// `CLOCKS_DIFFER_MS`. So it is right again soon after a leader's clock was briefly ahead.
     fn advance_time(&mut self, ledger_time_ms: u64, wall_time_ms: u64) {
         self.ledger_time_ms = self.ledger_time_ms.max(ledger_time_ms);
-        let goes_back = self.cluster_row.version >= V5
-            && wall_time_ms.saturating_add(CLOCKS_DIFFER_MS) < self.wall_time_ms;
+        let goes_back = wall_time_ms.saturating_add(CLOCKS_DIFFER_MS) < self.wall_time_ms
+            && !legacy::never_sets_wall_time_back(self);
         self.wall_time_ms = if goes_back {
             wall_time_ms
         } else {

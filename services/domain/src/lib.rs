@@ -13,10 +13,9 @@ pub mod event;
 pub mod id;
 pub mod invariant;
 pub mod ledger;
+mod legacy;
 pub mod lending;
 pub mod merge;
-#[cfg(test)]
-mod old_rules;
 pub mod outcome;
 pub mod plan;
 pub mod planted;

@@ -10,9 +10,9 @@ use super::ending::{self, Ending};
 use super::{Context, Decided, Decision};
 use crate::command::Bind;
 use crate::id::Generation;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Allocation, BOUND_AHEAD, Change, ClaimState};
-use crate::version::V5;
 use std::sync::Arc;
 
 /// Finds an allocation that was made in advance for this ADD's interface, but under a different
@@ -25,7 +25,7 @@ pub(super) fn find_under_other_network(
     command: &Bind,
     lending: Lending,
 ) -> Option<Arc<Allocation>> {
-    if context.ledger.version() < V5 || lending != Lending::None {
+    if lending != Lending::None || legacy::requires_same_network_name(context.ledger) {
         return None;
     }
     let key = &command.key;

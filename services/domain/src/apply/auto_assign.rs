@@ -11,28 +11,23 @@ use crate::address::NetworkKind;
 use crate::command::Command;
 use crate::id::VSwitchId;
 use crate::ledger::Ledger;
+use crate::legacy;
 use crate::row::{Change, PodNetworking, VSwitch};
-use crate::version::V11;
 use std::sync::Arc;
 
 /// Appends changes that turn off auto-assignment for a routed vSwitch that this command dedicates
 /// to particular pods. This happens only if the vSwitch has no explicit setting, and its nodes have
 /// another vSwitch that looks more like the main pod network.
-///
-/// Before cluster version 11, the setting was inferred instead of stored. So the upgrade to that
-/// version also stores the inferred values.
 pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
-    let is_stored = ledger.version() >= V11;
-    let is_upgrade = match command {
-        Command::SetClusterVersion(set) if !is_stored && set.to >= V11 => true,
+    let may_dedicate = matches!(
+        command,
         Command::CreateVSwitch(_) | Command::SetVSwitch(_) | Command::SetPodNetworking(_)
-            if is_stored =>
-        {
-            false
-        }
-        _ => return,
-    };
+    ) && !legacy::infers_auto_assign(ledger.version());
+    let is_upgrade = legacy::stores_inferred_auto_assign(ledger, command);
+    if !may_dedicate && !is_upgrade {
+        return;
+    }
     let rows = rows_after(ledger, changes);
     let mut closed = Vec::new();
     for row in &rows {
@@ -49,7 +44,7 @@ pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut V
             is_more_likely_main_network(other, row)
                 && becomes_special_purpose(ledger, row, other, changes)
         };
-        let was_opt_in = is_upgrade && row.is_opt_in(ledger.version(), neighbours.clone());
+        let was_opt_in = is_upgrade && legacy::is_inferred_opt_in(row, neighbours.clone());
         if was_opt_in || neighbours.iter().any(is_special) {
             closed.push(row.id);
             disable_auto_assign(row, changes);

@@ -14,6 +14,7 @@ pub(super) use create_eni::{check_slot, check_trunk, check_zone};
 
 pub use detached::DETACHED_ADDRESSES_MAX;
 
+use crate::legacy;
 pub(in crate::apply) use delete_eni::delete;
 use delete_eni::mark_leaving;
 pub(in crate::apply) use keep_eni::{detach_job, take_off_node};
@@ -26,7 +27,6 @@ use crate::id::{EniNumber, JobId, NodeId, VSwitchId};
 use crate::ledger::nodes;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, Eni, EniState, Job, NO_NODE, Step, VSwitch, Work};
-use crate::version::{V4, V8, V10};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -294,9 +294,8 @@ fn check_whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refu
     Ok(())
 }
 
-/// Checks that a claim's addresses are added to an ENI together. From cluster version 10 on, the
-/// list may contain several claims, each with all of its addresses. Otherwise this is the same as
-/// `check_whole_claim`.
+/// Checks that a claim's addresses are added to an ENI together. The list may contain several
+/// claims, each with all of its addresses. Otherwise this is the same as `check_whole_claim`.
 fn check_whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let is_whole = |at: &IpAddr| {
         context
@@ -304,7 +303,7 @@ fn check_whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Ref
             .claim_with(*at)
             .is_some_and(|claim| claim.addresses.iter().all(|at| addresses.contains(at)))
     };
-    if context.ledger.version() >= V10 && addresses.iter().all(is_whole) {
+    if addresses.iter().all(is_whole) && !legacy::assigns_one_claim_per_job(context.ledger) {
         return given::check_distinct(addresses);
     }
     check_whole_claim(context, addresses)
@@ -314,7 +313,9 @@ fn check_whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Ref
 /// be free, or be a static address that is on no ENI.
 fn check_assignable(context: &Context, address: IpAddr) -> Result<Option<AddressState>, Refusal> {
     match context.ledger.address_state(address) {
-        Some(held @ AddressState::Held { on: None, .. }) if context.ledger.version() >= V4 => {
+        Some(held @ AddressState::Held { on: None, .. })
+            if !legacy::keeps_claims_off_enis(context.ledger) =>
+        {
             recovering::check_not_recovering(context)?;
             Ok(Some(held))
         }
@@ -324,15 +325,14 @@ fn check_assignable(context: &Context, address: IpAddr) -> Result<Option<Address
 
 /// Checks that the addresses fit within the node's total capacity.
 ///
-/// From cluster version 8 on, nodes in pools skip this check, and only the limit of each ENI
-/// applies. The total includes the addresses of trunk member ENIs, so it could reject a pod
-/// although the pod's ENI had room.
+/// Nodes in pools skip this check, and only the limit of each ENI applies. The total includes the
+/// addresses of trunk member ENIs, so it could reject a pod although the pod's ENI had room.
 fn check_total(
     context: &Context,
     node: &nodes::Entry,
     addresses: &[IpAddr],
 ) -> Result<(), Refusal> {
-    if node.row.pool.is_some() && context.ledger.version() >= V8 {
+    if node.row.pool.is_some() && !legacy::limits_total_of_pool_nodes(context.ledger) {
         return Ok(());
     }
     for family in Family::ALL {
@@ -400,13 +400,13 @@ fn mark_releasing(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>
     job.addresses.iter().map(released).collect()
 }
 
-/// Returns a copy of the ENI's row that is marked as detached. From cluster version 10 on, it
-/// records the instance that the ENI was on.
+/// Returns a copy of the ENI's row that is marked as detached. It records the instance that the
+/// ENI was on.
 pub(super) fn as_detached(context: &Context, eni: &Eni) -> Eni {
     let node = context
         .ledger
         .node(eni.node)
-        .filter(|_| context.ledger.version() >= V10);
+        .filter(|_| !legacy::omits_last_instance(context.ledger));
     Eni {
         node: NO_NODE,
         state: EniState::Kept,

@@ -12,10 +12,9 @@ use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, ahead, given, invalid, recovering, session};
 use crate::command::{Bind, BindClaim, BindLent};
 use crate::id::{ClaimName, Generation};
-use crate::ledger::nodes;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, BOUND_AHEAD, Change, VSwitch};
-use crate::version::V4;
 use claim::ClaimUse;
 use earlier::Earlier;
 use std::sync::Arc;
@@ -99,7 +98,7 @@ fn decide_bind(context: &Context, command: &Bind, lending: Lending) -> Decided {
     let node = context.node(command.node)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
     given::check_families_of_existing(vswitch, &command.addresses)?;
-    check_static_supported(context, node, command)?;
+    legacy::check_not_static_on_eni(context.ledger, &node.row, command)?;
     earlier::end_older_sandboxes(context, command, &mut ended)?;
     let wanted = claim::resolve_claim_use(context, command, lending, &mut ended)?;
     check_added_family(command, vswitch, &wanted, lending)?;
@@ -155,27 +154,6 @@ fn check_added_family(
     Err(Refusal::Taken {
         address: command.addresses[0],
     })
-}
-
-/// Refuses a static address on a node that uses ENIs if the cluster version is below 4, which added
-/// that feature.
-fn check_static_supported(
-    context: &Context,
-    node: &nodes::Entry,
-    command: &Bind,
-) -> Result<(), Refusal> {
-    let is_static = command.claim != BindClaim::None;
-    if node.row.pool.is_some() && is_static && context.ledger.version() < V4 {
-        Err(invalid(
-            "claim",
-            format!(
-                "node {} uses ENIs, and static addresses on ENIs need cluster version {V4} or later; see `berthctl version show`",
-                node.row.name
-            ),
-        ))
-    } else {
-        Ok(())
-    }
 }
 
 /// Refuses a retried ADD if another sandbox uses the same addresses. This can happen when a node

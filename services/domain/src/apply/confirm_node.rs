@@ -14,9 +14,9 @@ use super::recovering::{self, delay_next_holder, is_own_claim};
 use super::{Context, Decided, Decision, SETTLE_MS, invalid, session};
 use crate::command::{ConfirmNode, Live, Word};
 use crate::id::{AttachmentKey, ClaimId, NodeId, Revision};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, StrayCause, UNKNOWN_NODES};
-use crate::version::{V5, V7};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -164,7 +164,10 @@ impl<'a, 'b> ReportProcessor<'a, 'b> {
                 continue;
             }
             match self.find_fit(live) {
-                Ok(fit) if self.context.ledger.version() >= V7 && fit.must_wait(live) => {
+                Ok(fit)
+                    if fit.must_wait(live)
+                        && !legacy::decides_reports_at_once(self.context.ledger) =>
+                {
                     unfit.push((live, StrayCause::Undecided))
                 }
                 Ok(fit) => self.adopt(live, fit, self.next_generation()),
@@ -197,7 +200,8 @@ impl<'a, 'b> ReportProcessor<'a, 'b> {
         let context = self.context;
         // An administrator confirms only that the node runs no pods besides those in the ledger.
         // That does not show that any pod has ended, so release nothing.
-        if context.ledger.version() < V5 || self.command.word == Word::Admin {
+        if self.command.word == Word::Admin || legacy::keeps_unreported_allocations(context.ledger)
+        {
             return;
         }
         for bound in context.ledger.node_allocations(self.command.node) {

@@ -15,12 +15,12 @@ use super::{
 };
 use crate::command::CreateClaim;
 use crate::id::{ClaimId, ClaimIdentity, ClaimName, Generation};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{
     AddressState, Allocation, Change, Claim, ClaimState, LastUse, OnEni, Phase, Policy, Provenance,
     VSwitch,
 };
-use crate::version::{V7, V8, V9};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ fn explicit_claim(context: &Context, command: &CreateClaim, id: ClaimId) -> Resu
         vswitch: vswitch.id,
         addresses: command.addresses.clone(),
         security_groups: security_groups::validate_for_claim(vswitch, &command.security_groups)?,
-        is_explicit: vswitch.cloud.is_some() && context.ledger.version() >= V8,
+        is_explicit: vswitch.cloud.is_some() && !legacy::omits_explicit_mark(context.ledger),
         ..new_claim(context, id, &command.name, command.policy)
     })
 }
@@ -156,7 +156,8 @@ fn warm_on_eni(context: &Context, addresses: &[IpAddr]) -> Option<OnEni> {
         ledger.address_state(*at) == state && !is_shared_eni_primary(ledger, node, Some(&eni), *at)
     };
     let is_ours = ledger.eni_named(node, &eni).is_some();
-    (ledger.version() >= V9 && is_ours && addresses.iter().all(fits)).then_some(OnEni { node, eni })
+    (is_ours && addresses.iter().all(fits) && !legacy::refuses_claims_for_warm_addresses(ledger))
+        .then_some(OnEni { node, eni })
 }
 
 /// Builds a new, unused claim without addresses. A TTL does not start until the claim's first pod
@@ -184,7 +185,7 @@ pub(crate) fn new_claim(context: &Context, id: ClaimId, name: &ClaimName, policy
         first_add_wall_ms: 0,
         egress: None,
         next: None,
-        life_cycle: (context.ledger.version() >= V8).then(Arc::default),
+        life_cycle: (!legacy::omits_life_cycle(context.ledger)).then(Arc::default),
     }
 }
 
@@ -198,7 +199,7 @@ pub(super) fn last_use(
     let provenance = holder.provenance();
     let is_needed = provenance == Provenance::Defined || !holder.key.is_of_cluster_network();
     // An imported allocation may not have the real network name.
-    let is_known = context.ledger.version() >= V7 && !holder.is_adopted();
+    let is_known = !holder.is_adopted() && !legacy::omits_last_use(context.ledger);
     (is_needed && is_known && name.pod().is_some()).then(|| {
         Arc::new(LastUse {
             network: holder.key.network.clone(),

@@ -6,9 +6,9 @@ use super::{Context, Decided, Decision, invalid, outside};
 use crate::address::{AddressRange, Family, MAPPED_LAST, NetworkKind, Subnet, merge, number};
 use crate::command::CreateVSwitch;
 use crate::id::VSwitchId;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, Lease, VSwitch};
-use crate::version::V5;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -93,7 +93,7 @@ pub(super) fn with_exclusions(
     exclusions: &[AddressRange],
 ) -> Result<VSwitch, Refusal> {
     row.excluded = excluded(&row, exclusions);
-    if context.ledger.version() >= V5 {
+    if !legacy::assigns_cloud_reserved_addresses(context.ledger) {
         row.excluded = exclusions_with_cloud_reserved(context, &row);
     }
     row.subnets()

@@ -5,9 +5,9 @@ use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, egress, extend_claim, migration, recovering};
 use crate::command::DeleteClaim;
 use crate::id::{AttachmentKey, NodeId};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, Claim, ClaimState, Policy};
-use crate::version::V8;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
@@ -22,8 +22,8 @@ pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
         extend_claim::check_not_slot(claim, "deleted")?;
     }
     if command.policy_fired
-        && context.ledger.version() >= V8
         && !policy_allows_deletion(context, claim)
+        && !legacy::trusts_fired_policy(context.ledger)
     {
         return Ok(Decision::nothing(Outcome::Done));
     }

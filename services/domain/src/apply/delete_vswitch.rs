@@ -3,9 +3,9 @@
 use super::{Context, Decided, Decision, warm};
 use crate::command::DeleteVSwitch;
 use crate::ledger::FamilyCounts;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::Change;
-use crate::version::V4;
 use std::collections::BTreeMap;
 
 /// The address states that do not prevent deleting a vSwitch, because no pod or claim has such an
@@ -26,8 +26,10 @@ pub(super) fn decide(context: &Context, command: &DeleteVSwitch) -> Decided {
             name,
         });
     };
-    let is_forgettable =
-        |state: &str| FORGETTABLE.contains(&state) || state == FOREIGN && ledger.version() >= V4;
+    let is_forgettable = |state: &str| {
+        FORGETTABLE.contains(&state)
+            || state == FOREIGN && !legacy::keeps_vswitch_for_foreign_addresses(ledger)
+    };
     let mut changes = warm::free_warm_addresses(context, row, |_| true);
     let counts = ledger.counts(row.id).unwrap_or_default();
     let idle: u128 = counts.families().map(|(_, family)| family.idle).sum();

@@ -8,12 +8,12 @@ use super::{Context, Decided, Decision, delete_claim, ending, extend_claim, inva
 use crate::address::NetworkKind;
 use crate::command::{Command, EgressChange, SetEgress};
 use crate::id::NodeId;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{
     Announcer, BlockState, BlocksChange, Change, Claim, EGRESS_PORTS, Egress, EgressSpec,
     PORTS_PER_NODE_MIN, Policy, VSwitch,
 };
-use crate::version::V12;
 use std::sync::Arc;
 
 /// The maximum number of nodes that announce one egress address. Only the leader can appoint new
@@ -53,7 +53,7 @@ pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
         EgressChange::Suspend(uid) => {
             egress.is_suspended |= egress.namespace_uid.as_ref() == Some(uid);
         }
-        EgressChange::Grant(node) => blocks::grant(context, claim, &mut egress, *node)?,
+        EgressChange::Grant(node) => blocks::legacy::grant(context, claim, &mut egress, *node)?,
         EgressChange::Revoke(node) => {
             for block in &mut egress.blocks {
                 if block.node == *node && block.is_in_use() {
@@ -86,7 +86,7 @@ pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
             }
         }
         EgressChange::Reported { node, ports } => {
-            blocks::adopt_single(context, &mut egress, *node, *ports)?
+            blocks::legacy::adopt_single(context, &mut egress, *node, *ports)?
         }
         EgressChange::ReportedAll { node, blocks } => {
             blocks::adopt(context, &mut egress, *node, blocks)?
@@ -130,7 +130,7 @@ fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
 /// Returns the ledger change that sets the claim's egress state to `egress`. If only port blocks
 /// differ, the change lists just those blocks instead of the whole claim.
 fn smallest_change(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Change {
-    if context.ledger.version() >= V12
+    if !legacy::stores_whole_egress_claims(context.ledger)
         && let Some(change) = BlocksChange::between(claim, &egress)
     {
         return Change::PortBlocks(Arc::new(change));

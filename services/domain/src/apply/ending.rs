@@ -3,9 +3,10 @@
 
 use super::{Context, FOREIGN_MS, SETTLE_MS, TOMBSTONE_MS, migration, recovering};
 use crate::id::{AttachmentKey, BootId, EniId, EthernetAddress, NodeId, VSwitchId};
+use crate::legacy;
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, Change, Claim, ClaimState, OnEni, Policy, Tombstone};
-use crate::version::{V4, V5, V8, V13};
+use crate::version::V13;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -98,13 +99,14 @@ pub(super) fn end(
 /// period is shortened. That is safe, because no state of the old pod remains on the node once the
 /// ENI has been moved out of that pod.
 fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
-    let ledger = &context.ledger;
-    let Some(node) = ledger.node(node).filter(|_| ledger.version() >= V5) else {
+    let ledger = context.ledger;
+    let Some(node) = ledger.node(node) else {
         return false;
     };
     let pool = node.pool.and_then(|id| ledger.node_pool(id));
     pool.is_some_and(|pool| !pool.mode.shares_enis())
         && ledger.eni_slots_used(node.id) >= node.usable_eni_slots()
+        && !legacy::never_shortens_cooling(ledger)
 }
 
 /// Returns the allocation's ENI, if Berth manages it. A static address stays on that ENI after its
@@ -112,7 +114,7 @@ fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
 fn on_its_eni(context: &Context, allocation: &Allocation) -> Option<OnEni> {
     let eni = allocation.eni.as_ref()?;
     let is_ours = context.ledger.eni_named(allocation.node, eni).is_some();
-    (is_ours && context.ledger.version() >= V4).then(|| OnEni {
+    (is_ours && !legacy::keeps_claims_off_enis(context.ledger)).then(|| OnEni {
         node: allocation.node,
         eni: eni.clone(),
     })
@@ -189,7 +191,8 @@ fn foreign(context: &Context, by: EthernetAddress) -> AddressState {
 /// address since the backup, and its interface may still exist.
 pub(super) fn held_state(context: &Context, claim: &Claim, settle_ms: u64) -> ClaimState {
     let now_ms = context.now_ms;
-    let is_doubtful = context.ledger.version() >= V5 && context.ledger.is_recovering();
+    let is_doubtful =
+        context.ledger.is_recovering() && !legacy::skips_settling_during_recovery(context.ledger);
     let settle_ms = settle_ms.max(if is_doubtful { SETTLE_MS } else { 0 });
     let other_link_ms = claim.migration.as_ref().map_or(0, |row| row.settled_at_ms);
     ClaimState::Held {
@@ -223,15 +226,15 @@ pub(super) fn set_policy(context: &Context, claim: &mut Claim, policy: Policy) {
     }
 }
 
-/// Returns the change that puts a claim into `state` after its pod has ended. From cluster version
-/// 8 on, it also records that the claim has been used, and by which pod.
+/// Returns the change that puts a claim into `state` after its pod has ended. It also records that
+/// the claim has been used, and by which pod.
 pub(super) fn vacate_claim(context: &Context, claim: &Arc<Claim>, state: ClaimState) -> Change {
     let mut after = Claim {
         state,
         migration: None,
         ..(**claim).clone()
     };
-    if context.ledger.version() >= V8 {
+    if !legacy::omits_life_cycle(context.ledger) {
         let holder = match &claim.state {
             ClaimState::Bound { key, .. } => context.ledger.allocation(key),
             ClaimState::Held { .. } => None,

@@ -3,12 +3,12 @@
 
 use super::Context;
 use crate::ledger::Ledger;
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::planted::{self, Planted};
 use crate::reference::{self, Target};
 use crate::repair::unprotected_addresses;
 use crate::row::{AddressState, Change, Record, VSwitch};
-use crate::version::V10;
 
 const AWAIT_THE_CLOUD: &str = "Berth returns the addresses and ENIs that no pod, claim or pool needs, so try again in ten minutes \
     (see `berthctl eni list`)";
@@ -28,7 +28,8 @@ pub(super) fn enforce(context: &Context, changes: &mut Vec<Change>) -> Result<()
     }
     let mut after = context.ledger.clone();
     after.install(changes);
-    let is_strict = context.ledger.version() >= V10 && !planted::has(Planted::ReferencesIgnored);
+    let is_strict = !legacy::checks_only_references_of_settings(context.ledger)
+        && !planted::has(Planted::ReferencesIgnored);
     if let Some((what, name)) = subject {
         let forgotten = || {
             changes
@@ -42,7 +43,7 @@ pub(super) fn enforce(context: &Context, changes: &mut Vec<Change>) -> Result<()
             return Err(Refusal::InUse { what, name, by });
         }
     }
-    if after.version() < V10 {
+    if legacy::checks_only_references_of_settings(&after) {
         return Ok(());
     }
     let addresses = if inherits {
@@ -111,8 +112,7 @@ fn inherits_state(change: &Change) -> bool {
 }
 
 /// Describes the first row whose reference would break, or returns `None`. Unless `is_strict` is
-/// set (from cluster version 10 on), only pools, PodNetworking rules, claim templates and nodes are
-/// checked.
+/// set, only pools, PodNetworking rules, claim templates and nodes are checked.
 fn describe_dangling_reference(before: &Ledger, after: &Ledger, is_strict: bool) -> Option<String> {
     reference::small_tables(after).find_map(|row| {
         let target = reference::missing(after, &row).find(|target| target.exists(before))?;

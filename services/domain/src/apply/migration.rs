@@ -8,10 +8,10 @@
 use super::{Context, Decided, Decision, ending, extend_claim, invalid, recovering, session};
 use crate::command::{Bind, SwitchSandbox};
 use crate::id::{NodeId, PodIdentity, PodName, PodUid};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, BOUND_AHEAD, Change, Claim, ClaimState, Migration};
-use crate::version::V7;
 use std::sync::Arc;
 
 /// Validates the ADD for the target sandbox of a live migration, and returns the claim's new
@@ -73,7 +73,7 @@ fn why_cannot_migrate(
     };
     // An imported allocation may not have the real network name, so the names are not compared in
     // that case.
-    let is_imported = holder.is_adopted() && context.ledger.version() >= V7;
+    let is_imported = holder.is_adopted() && !legacy::trusts_imported_network_name(context.ledger);
     let is_beside = (is_imported || holder.key.network == command.key.network)
         && holder.key.interface == command.key.interface;
     if claim.name.pod().is_some()
@@ -150,7 +150,8 @@ fn end_standby(
     }
     // An imported sandbox may have no boot ID. In that case, a different boot ID does not prove a
     // reboot.
-    let has_boot = !row.boot.as_str().is_empty() || context.ledger.version() < V7;
+    let has_boot =
+        !row.boot.as_str().is_empty() || legacy::trusts_empty_boot_of_standby(context.ledger);
     let has_rebooted = has_boot
         && row.node == command.node
         && row.boot != command.boot

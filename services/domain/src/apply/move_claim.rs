@@ -9,9 +9,10 @@ use super::{
     security_groups,
 };
 use crate::command::MoveClaim;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Claim, ClaimState, Phase, VSwitch};
-use crate::version::{V8, V13};
+use crate::version::V13;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -74,7 +75,7 @@ pub(super) fn replace_addresses(
         claim.id,
         &changing(addresses),
     )?;
-    let is_in_cloud = vswitch.cloud.is_some() && context.ledger.version() >= V8;
+    let is_in_cloud = vswitch.cloud.is_some() && !legacy::omits_explicit_mark(context.ledger);
     let after = Claim {
         vswitch: vswitch.id,
         addresses: addresses.to_vec(),

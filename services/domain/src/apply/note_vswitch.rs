@@ -6,16 +6,13 @@ use super::set_vswitch::{find_vswitch, replace};
 use super::{Context, Decided, invalid};
 use crate::address::{AddressRange, Subnet, merge};
 use crate::command::{Note, NoteVSwitch};
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::row::{NetworkRanges, Notes, Reservation, VSwitch};
-use crate::version::V6;
 
 /// The maximum number of reservations in a vSwitch. It limits the row's size, because every change
 /// copies the row, and a reply must be able to hold it.
 const RESERVATIONS_MAX: usize = 4_096;
-/// The maximum number of reservations before cluster version 6. Older servers refuse to exceed this
-/// number, so newer ones must refuse too, or the replicas would diverge.
-const RESERVATIONS_BEFORE_6_MAX: usize = 128;
 /// The maximum total size of the owners and comments of a vSwitch's reservations, so that the
 /// vSwitch fits into one response.
 const RESERVATION_TEXT_BYTES_MAX: usize = 512 * 1024;
@@ -61,19 +58,14 @@ fn check_size(context: &Context, all: &[Reservation]) -> Result<(), Refusal> {
     let text = |reservation: &Reservation| {
         reservation.owner.as_bytes().len() + reservation.comment.as_bytes().len()
     };
-    let reason = if all.len() > RESERVATIONS_BEFORE_6_MAX && context.ledger.version() < V6 {
-        format!(
-            "a vSwitch can have at most {RESERVATIONS_BEFORE_6_MAX} reservations before cluster version 6; upgrade all servers, or remove \
-             some"
-        )
-    } else if all.iter().map(text).sum::<usize>() > RESERVATION_TEXT_BYTES_MAX {
-        let kib = RESERVATION_TEXT_BYTES_MAX / 1024;
-        format!(
-            "the owners and comments of this vSwitch's reservations would exceed {kib} KiB in total; shorten some"
-        )
-    } else {
+    legacy::check_few_reservations(context.ledger, all)?;
+    if all.iter().map(text).sum::<usize>() <= RESERVATION_TEXT_BYTES_MAX {
         return Ok(());
-    };
+    }
+    let kib = RESERVATION_TEXT_BYTES_MAX / 1024;
+    let reason = format!(
+        "the owners and comments of this vSwitch's reservations would exceed {kib} KiB in total; shorten some"
+    );
     Err(invalid("reservations", reason))
 }
 

@@ -8,10 +8,10 @@ use super::bind::addresses::is_managed_eni;
 use super::{Context, Decided, Decision, SETTLE_MS, expire, given, recovering, withhold};
 use crate::command::Reclaim;
 use crate::ledger::Ledger;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Change, NO_NODE};
-use crate::version::V9;
 use std::net::IpAddr;
 
 /// Returns the ledger time from which a released address can be reused, even if its cooling period
@@ -29,7 +29,7 @@ pub fn settled_at_ms(ledger: &Ledger, address: IpAddr) -> Option<u64> {
     if let Some(eni) = &eni {
         ledger
             .eni_named(node?, eni)
-            .filter(|_| ledger.version() >= V9)?;
+            .filter(|_| !legacy::cools_fully_on_enis(ledger))?;
     }
     let cooling_ms = ledger.vswitch_containing(address)?.cooling_ms;
     Some(until_ms.saturating_sub(cooling_ms.saturating_sub(SETTLE_MS)))
@@ -66,8 +66,8 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
                 node,
                 eni: Some(eni),
             }) if *node == command.node
-                && context.ledger.version() >= V9
-                && context.ledger.eni_named(*node, eni).is_none() =>
+                && context.ledger.eni_named(*node, eni).is_none()
+                && !legacy::keeps_addresses_of_unknown_enis(context.ledger) =>
             {
                 recovering::check_not_recovering(context)?;
             }

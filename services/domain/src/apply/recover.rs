@@ -5,12 +5,12 @@ use super::begin_job::as_detached;
 use super::{Context, Decided, Decision, invalid};
 use crate::command::Recover;
 use crate::id::{ClusterId, NodeId, Revision};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{
     AddressState, Change, ClaimState, Eni, EniState, Job, NO_NODE, OnEni, Recovery, RecoveryKind,
     UNKNOWN_NODES, Work,
 };
-use crate::version::{V3, V8, V11};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -75,9 +75,12 @@ pub(super) fn decide(
         reason: proposal.reason.clone(),
         closed: waiting.is_empty().then_some(context.revision),
         waiting,
-        restored_wall_ms: (ledger.version() >= V8).then(|| restored_wall_ms(context, command.kind)),
+        restored_wall_ms: (!legacy::omits_restored_time(ledger))
+            .then(|| restored_wall_ms(context, command.kind)),
         copied: None,
-        earlier_loss: ledger.last_loss().filter(|_| ledger.version() >= V11),
+        earlier_loss: ledger
+            .last_loss()
+            .filter(|_| !legacy::omits_earlier_loss(ledger)),
         offered_by: Vec::new(),
     };
     changes.push(Change::Recovery {
@@ -132,14 +135,11 @@ fn check(context: &Context, command: &Recover) -> Result<(), Refusal> {
 
 /// Returns the IDs that the cluster had before earlier recoveries. Old ENIs may still be tagged
 /// with them.
-///
-/// Below cluster version 3, the list is empty. Such clusters have no ENIs, and their servers could
-/// not read the field.
 fn earlier_cluster_ids(context: &Context) -> Vec<ClusterId> {
     let before = context
         .ledger
         .recovery()
-        .filter(|_| context.ledger.version() >= V3);
+        .filter(|_| !legacy::omits_earlier_cluster_ids(context.ledger));
     before.map_or_else(Vec::new, |row| row.former_cluster_ids().cloned().collect())
 }
 

@@ -7,10 +7,10 @@
 use super::{Context, Decided, Decision, adopt_eni, ending, given, invalid, recovering};
 use crate::address::Family;
 use crate::command::AdoptEni;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, Change, Claim, Eni, Job, NO_NODE, OnEni, Step};
-use crate::version::V10;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -83,7 +83,9 @@ fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Resu
     let is_on_same_node =
         context.ledger.node(before.node).map(|node| &node.name) == command.node.as_ref();
     let only_waits = |job: &Job| {
-        is_on_same_node && job.is_cancelled_by_eni_deletion() && context.ledger.version() >= V10
+        is_on_same_node
+            && job.is_cancelled_by_eni_deletion()
+            && !legacy::waits_for_jobs_in_doubt(context.ledger)
     };
     if let Some(job) = context
         .ledger
@@ -143,7 +145,7 @@ fn place_on_eni(
                 && ledger
                     .job(*job)
                     .is_some_and(|job| job.step == Step::AssignIpv4)
-                && ledger.version() >= V10 =>
+                && !legacy::keeps_hopeless_assigns(ledger) =>
         {
             held(claim.id)
         }

@@ -6,11 +6,9 @@ use super::Context;
 use super::ending;
 use crate::id::{AttachmentKey, EniNumber, NodeId, PodIdentity};
 use crate::ledger::CloudGate;
+use crate::legacy;
 use crate::outcome::Refusal;
-use crate::row::{
-    AddressState, Change, Claim, ClaimState, Eni, Node, Recovery, Stray, UNKNOWN_NODES,
-};
-use crate::version::V10;
+use crate::row::{AddressState, Change, Claim, ClaimState, Eni, Recovery, Stray, UNKNOWN_NODES};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -48,7 +46,7 @@ pub(super) fn check_may_change_eni(
     node: NodeId,
     eni: Option<EniNumber>,
 ) -> Result<(), Refusal> {
-    if context.ledger.version() < V10 || context.ledger.may_change(node, eni) {
+    if context.ledger.may_change(node, eni) || legacy::has_no_cloud_gate(context.ledger) {
         return Ok(());
     }
     Err(Refusal::InUse {
@@ -61,7 +59,7 @@ pub(super) fn check_may_change_eni(
 /// Refuses to detach or delete an ENI if a node has reported a running pod on it. This applies even
 /// if the ledger does not list any of that pod's addresses on the ENI.
 pub(super) fn check_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Refusal> {
-    if context.ledger.version() < V10 || !context.ledger.has_unlisted_pod(eni) {
+    if !context.ledger.has_unlisted_pod(eni) || legacy::jobs_ignore_reported_pods(context.ledger) {
         return Ok(());
     }
     let by = "a node has reported a pod on it; see `berthctl recover status`".into();
@@ -78,7 +76,7 @@ pub(super) fn record_node_report(context: &Context, id: NodeId) -> Option<Change
     let before = context
         .ledger
         .node(id)
-        .filter(|row| row.pool.is_some() && context.ledger.version() >= V10)?;
+        .filter(|row| row.pool.is_some() && !legacy::has_no_cloud_gate(context.ledger))?;
     let reported_in = Some(context.ledger.recovery()?.began);
     (before.reported_in != reported_in).then(|| Change::Node {
         id,

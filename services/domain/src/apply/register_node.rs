@@ -4,9 +4,9 @@
 use super::{Context, Decided, Decision, invalid, recovering};
 use crate::command::RegisterNode;
 use crate::id::{NodeId, Zone};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Node, NodePool};
-use crate::version::V5;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -80,9 +80,9 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
 }
 
 /// Returns true if the node was registered by name only, and can now get a machine identity while
-/// remaining the same node. Before cluster version 5, it had to be replaced by a new node.
+/// remaining the same node.
 fn may_gain_identity(context: &Context, node: &Node) -> bool {
-    context.ledger.version() >= V5 && node.is_known_by_name()
+    node.is_known_by_name() && !legacy::replaces_node_to_add_identity(context.ledger)
 }
 
 /// Returns the zones in which the pool has vSwitches.

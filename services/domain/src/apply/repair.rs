@@ -7,10 +7,10 @@ use super::{Context, Decided, Decision, begin_job, recovering};
 use crate::address::contains_address;
 use crate::command::Repair;
 use crate::id::{AttachmentKey, ClaimId, EniNumber, Generation, NodeId};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::repair::{broken_addresses, broken_eni, is_broken_job};
 use crate::row::{AddressState, Change, ClaimState, Phase, Policy};
-use crate::version::V5;
 use std::net::IpAddr;
 
 pub(super) fn decide(context: &Context, command: &Repair) -> Decided {
@@ -61,13 +61,7 @@ fn end_allocation(
 }
 
 fn free_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Refusal> {
-    // Before cluster version 5, this lookup treated an IPv4 address and its IPv4-mapped IPv6 form
-    // as different. Keep that behaviour for old log entries, so that they replay identically.
-    let lists = if context.ledger.version() < V5 {
-        |addresses: &[IpAddr], address| addresses.contains(&address)
-    } else {
-        contains_address
-    };
+    let lists = legacy::address_search(context.ledger);
     let Some(why) = crate::repair::why_orphaned(context.ledger, address, lists) else {
         let reason = "it does not refer to a missing pod, node or claim";
         return Err(not_broken_error("address", address, reason));

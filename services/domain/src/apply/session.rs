@@ -4,9 +4,9 @@
 use super::{Context, invalid};
 use crate::command::{Bind, BindClaim, OpenSession, Proof, Release};
 use crate::id::{BootId, NodeId, SessionEpoch};
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::row::{Allocation, Fencing, Node, VSwitch};
-use crate::version::V5;
 
 /// Refuses a request from one of the node's previous boots, or from another machine that uses the
 /// node's name. Otherwise a delayed ADD would be recorded as a running pod.
@@ -70,8 +70,9 @@ pub(super) fn check_bind(
     // A session from the previous boot may still be open, and it counts too. When it expires, the
     // ledger would conclude that this new pod is blocked. That would be wrong, because the old
     // agent never saw the pod.
-    let checks_other_boots = context.ledger.version() >= V5;
-    let open_session = last.filter(|row| checks_other_boots && row.expired.is_none());
+    let open_session = last.filter(|row| {
+        row.expired.is_none() && !legacy::ignores_sessions_of_other_boots(context.ledger)
+    });
     let fences = own
         .or(open_session)
         .is_some_and(|row| row.fences_since.is_some());

@@ -5,9 +5,9 @@ use super::{ADDRESSES_MAX, Context, Decided, Decision, invalid, security_groups}
 use crate::address::NetworkKind;
 use crate::command::SetNodePool;
 use crate::id::{EniId, NodePoolId, VSwitchId};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, IdleSettings, NodePool, Tag, VSwitch};
-use crate::version::V7;
 use std::sync::Arc;
 
 /// The maximum number of vSwitches in a pool. It is several times the number of zones in any
@@ -42,9 +42,7 @@ pub(super) fn decide(context: &Context, command: &SetNodePool) -> Decided {
         draining: command.draining.clone(),
         choice: command.choice,
         security_groups: match command.security_groups.as_slice() {
-            // An empty list is allowed only from cluster version 7 on. Earlier versions refused it,
-            // and replaying their log entries must give the same result.
-            [] if context.ledger.version() >= V7 => Vec::new(),
+            [] if !legacy::requires_security_groups(context.ledger) => Vec::new(),
             groups => security_groups::sorted(groups)?,
         },
         idle: command.idle,

@@ -8,9 +8,10 @@ use crate::address::{Family, NetworkKind, Subnet, address};
 use crate::command::SetVSwitch;
 use crate::id::VSwitchName;
 use crate::ledger::vswitches::Entry;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Lease, Phase, VSwitch};
-use crate::version::{V5, V9, V12};
+use crate::version::V9;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
         )?,
         ..(**before).clone()
     };
-    let may_move = context.ledger.version() >= V9 && before.cloud.is_none();
+    let may_move = before.cloud.is_none() && !legacy::never_moves_vswitches(context.ledger);
     for family in Family::ALL {
         match (before.subnet(family), row.subnet(family)) {
             (None, Some(added)) if added.family() == family => {
@@ -78,9 +79,9 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
     let warm = warm::free_warm_addresses(context, before, is_removed);
     check_use(context, before, &warm, is_removed)?;
     // A restore can bring back an old exclusion that covers a running pod's address. If this change
-    // removes that exclusion, the address must be quarantined. Before cluster version 5, it became
-    // free instead.
-    let was_excluded = |at| before.excludes(at) && context.ledger.version() >= V5;
+    // removes that exclusion, the address must be quarantined.
+    let was_excluded =
+        |at| before.excludes(at) && !legacy::frees_formerly_excluded_strays(context.ledger);
     let grown = quarantine_reported_addresses(context, &after)
         .into_iter()
         .filter(|change| match change {
@@ -115,15 +116,7 @@ fn check_may_add(context: &Context, row: &VSwitch, family: Family) -> Result<(),
         let reason = "a vSwitch in a VPC cannot gain an IP family; create another vSwitch";
         return Err(invalid(cidr_field(family), reason));
     }
-    let current = context.ledger.version();
-    if current < V12 {
-        return Err(Refusal::VersionTooLow {
-            command: "adding an IP family to a vSwitch",
-            needed: V12,
-            current,
-        });
-    }
-    Ok(())
+    legacy::check_may_add_family(context.ledger)
 }
 
 /// Checks the new CIDR of one IP family. Normally it must contain the old CIDR or lie within it, so

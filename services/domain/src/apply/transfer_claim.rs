@@ -5,9 +5,9 @@ use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, create_claim, extend_claim, migration};
 use crate::command::TransferClaim;
 use crate::id::{AttachmentKey, ClaimIdentity};
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Claim, ClaimState, LifeCycle};
-use crate::version::V8;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
@@ -34,8 +34,8 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
             after.first_add_wall_ms = 0;
             // Reset the claim's TTL and life cycle, so that it waits for its new owner, whose pod
             // may not exist yet.
-            if context.ledger.version() >= V8
-                && !keeps_its_owner
+            if !keeps_its_owner
+                && !legacy::omits_life_cycle(context.ledger)
                 && let ClaimState::Held { release_at_ms, .. } = &mut after.state
             {
                 *release_at_ms = None;

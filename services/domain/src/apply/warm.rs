@@ -3,12 +3,12 @@
 
 use super::Context;
 use super::bind::addresses::is_managed_eni;
+use crate::legacy;
 use crate::row::{AddressState, Change, VSwitch};
-use crate::version::V5;
 use std::net::IpAddr;
 
 /// Returns the changes that free the vSwitch's pre-allocated addresses that match the predicate
-/// `is_removed`. Before cluster version 5, it frees nothing.
+/// `is_removed`.
 ///
 /// Two kinds of addresses are skipped:
 /// - those on an ENI that Berth manages, because only a cloud job can remove them, and
@@ -21,7 +21,7 @@ pub(super) fn free_warm_addresses(
     let ledger = context.ledger;
     // Free nothing during a recovery, because a pod may be using an address that looks
     // pre-allocated.
-    if ledger.version() < V5 || ledger.is_recovering() {
+    if ledger.is_recovering() || legacy::keeps_vswitch_for_warm_addresses(ledger) {
         return Vec::new();
     }
     let rows = ledger

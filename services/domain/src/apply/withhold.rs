@@ -4,9 +4,9 @@
 
 use super::{Context, Decided, Decision, given};
 use crate::command::Withhold;
+use crate::legacy;
 use crate::outcome::Outcome;
 use crate::row::{AddressState, Change, Phase, VSwitch};
-use crate::version::V7;
 use std::net::IpAddr;
 
 pub(super) fn decide(context: &Context, command: &Withhold) -> Decided {
@@ -22,9 +22,9 @@ pub(super) fn decide(context: &Context, command: &Withhold) -> Decided {
 /// Returns true if the address was withheld because an unknown host or pod uses it. If that turns
 /// out to be a pod that is being imported, the import may assign the address to it.
 pub(super) fn is_withheld(context: &Context, vswitch: &VSwitch, address: IpAddr) -> bool {
-    context.ledger.version() >= V7
-        && vswitch.cloud.is_none()
+    vswitch.cloud.is_none()
         && context.ledger.address_state(address) == Some(AddressState::Foreign)
+        && !legacy::keeps_withheld_addresses(context.ledger)
 }
 
 fn withhold(context: &Context, command: &Withhold, address: IpAddr) -> Option<Change> {

@@ -10,7 +10,6 @@ use crate::id::{ClaimName, EniId, NodeId, VSwitchId};
 use crate::ledger::Ledger;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, Phase, VSwitch};
-use crate::version::V9;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -216,8 +215,7 @@ fn effort(
         }
         _ => return None,
     };
-    let is_supported = vswitch.cloud.is_none() || ledger.version() >= V9;
-    (is_supported && !is_tied_to_eni(ledger, address)).then_some(effort)
+    (!is_tied_to_eni(ledger, address)).then_some(effort)
 }
 
 /// Returns the node and ENI of an address that is pre-allocated or recently released, if it is on

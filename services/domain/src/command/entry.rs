@@ -92,9 +92,7 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     to.field(3, &entry.leader_boot);
     to.field(4, &entry.batch);
     to.field(5, &entry.proposals);
-    // Omit version 1, because the first release wrote no version field and its bytes must not
-    // change.
-    if entry.version != V1 {
+    if !crate::legacy::omits_version(entry.version) {
         to.field(6, &entry.version);
     }
     to.into_bytes()

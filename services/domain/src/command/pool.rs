@@ -21,8 +21,8 @@ stored! {
         pub draining: Vec<VSwitchId> = 4,
         /// How to choose among the vSwitches in a node's zone.
         pub choice: VSwitchChoice = 5,
-        /// Up to 10 security groups for the ENIs. From cluster version 7 on, the list may be empty,
-        /// and each node then uses the groups of its instance.
+        /// Up to 10 security groups for the ENIs. If the list is empty, each node uses the groups
+        /// of its instance.
         pub security_groups: Vec<SecurityGroup> = 6,
         /// How many warm (pre-allocated) addresses each node keeps. The minimum must not exceed the
         /// maximum.
@@ -34,7 +34,7 @@ stored! {
         /// Turns on an accelerated data path (DataPath V2 or IPVLAN). Not allowed in exclusive
         /// mode.
         pub acceleration: bool = 12,
-        /// Has no effect. The field remains because earlier releases send it.
+        /// Has no effect. The field remains because earlier releases stored it in the log.
         pub network_policy: bool = 13,
         /// True if the pool's nodes should not enforce NetworkPolicies.
         pub network_policy_exempt: bool = 14 => late,

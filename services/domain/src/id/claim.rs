@@ -5,8 +5,9 @@ use super::{
     PodName, Revision, TemplateName,
 };
 use crate::event::Writer;
+use crate::legacy;
 use crate::stored::{self, Input, Message, Output, stored};
-use crate::version::{ClusterVersion, V4, V7};
+use crate::version::ClusterVersion;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -118,10 +119,9 @@ impl ClaimName {
         }
     }
 
-    /// Returns the name of the claim that belongs to this pod interface. Before cluster version 4,
-    /// all interfaces of a pod map to the same name.
+    /// Returns the name of the claim that belongs to this pod interface.
     pub fn of_sandbox(key: &AttachmentKey, pod: &PodIdentity, version: ClusterVersion) -> Self {
-        let identity = if version < V4 || key.is_of_cluster_network() {
+        let identity = if key.is_of_cluster_network() || legacy::has_one_claim_per_pod(version) {
             ClaimIdentity::Pod(pod.name.clone())
         } else {
             ClaimIdentity::of_interface(pod.name.clone(), key.interface.clone())
@@ -169,10 +169,11 @@ impl ClaimName {
     /// A claim that is named after just a pod is valid for any interface of that pod, because
     /// another plugin may provide `eth0`.
     ///
-    /// From cluster version 7 on, a claim like "db-0@net1" is valid for any secondary interface of
-    /// the pod. So the claim still applies if its network gets a different interface name.
+    /// A claim like "db-0@net1" is valid for any secondary interface of the pod. So the claim still
+    /// applies if its network gets a different interface name.
     pub fn admits(&self, key: &AttachmentKey, pod: &PodIdentity, version: ClusterVersion) -> bool {
-        let may_follow = version >= V7 && !key.is_of_cluster_network();
+        let may_follow =
+            !key.is_of_cluster_network() && !legacy::ties_claims_to_interface_names(version);
         if matches!(&self.identity, ClaimIdentity::Interface(of) if of.interface != key.interface && !may_follow)
         {
             return false;

@@ -5,9 +5,9 @@
 
 use super::Ledger;
 use crate::id::{EniNumber, NodeId, Revision};
+use crate::legacy;
 use crate::planted::{self, Planted};
 use crate::row::{Change, Recovery, UNKNOWN_PARAMETERS};
-use crate::version::V10;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -57,9 +57,7 @@ impl CloudGate {
                 self.reported.clear();
             }
             _ if began.is_none() => {}
-            Change::Cluster { after, .. } if after.version >= V10 => {
-                self.is_closed = after.took_over_in != began
-            }
+            Change::Cluster { after, .. } => self.is_closed = after.took_over_in != began,
             Change::Node {
                 after: Some(row), ..
             } if row.reported_in == began => {
@@ -135,20 +133,14 @@ impl Ledger {
 
     /// Returns true if Berth may change all ENIs in the ledger. Either there was never a recovery,
     /// or the cluster has taken over the ENIs since the last one.
-    ///
-    /// Before cluster version 10, there is no command for that. Starting a pod on an ENI after the
-    /// recovery counts as taking over.
     pub fn has_taken_over(&self) -> bool {
         let Some(recovery) = self.recovery() else {
             return true;
         };
-        if self.version() >= V10 {
-            return self.cluster_row.took_over_in == Some(recovery.began);
+        if legacy::has_no_cloud_gate(self) {
+            return legacy::has_started_pod_on_eni(self, recovery);
         }
-        let pooled = self.nodes().filter(|node| node.pool.is_some());
-        pooled
-            .flat_map(|node| self.node_allocations(node.id))
-            .any(|row| row.generation.0 > recovery.began.0)
+        self.cluster_row.took_over_in == Some(recovery.began)
     }
 
     /// Returns true if the node itself has contacted this cluster since the last recovery. An

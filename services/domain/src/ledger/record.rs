@@ -14,28 +14,21 @@ use super::{Ledger, warm};
 use crate::address::{address, number};
 use crate::event::Chain;
 use crate::id::{ClaimId, ClusterId, ClusterName, NodeId, Revision};
+use crate::legacy;
 use crate::planted::{self, Planted};
 use crate::row::{Recovery, RequestResult, Tombstone};
 use crate::stored::{self, stored};
-use crate::version::{ClusterVersion, V1, V2, V3, V4, V5};
+use crate::version::ClusterVersion;
 use std::sync::Arc;
 
 /// The newest version of the snapshot format. [`UPGRADES`] converts older snapshots, and newer ones
 /// are refused.
 pub const STATE_VERSION: u32 = 6;
 
-/// Returns the snapshot format version to write at this cluster version. It is a format that every
-/// member can read. So until the cluster version is raised, the previous release can still use the
-/// data directory.
+/// Returns the snapshot format version to write at this cluster version. The digest of the ledger
+/// includes this number.
 pub fn state_version(version: ClusterVersion) -> u32 {
-    match version {
-        V1 => 1,
-        V2 => 2,
-        V3 => 3,
-        V4 => 4,
-        V5 => 5,
-        _ => STATE_VERSION,
-    }
+    legacy::state_version(version).unwrap_or(STATE_VERSION)
 }
 
 stored! {

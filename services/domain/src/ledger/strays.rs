@@ -9,11 +9,11 @@ use crate::apply::{Context, resolve_stray};
 use crate::command::{Command, ConfirmNode, Proposal, Word};
 use crate::event::EventGroup;
 use crate::id::{Generation, NodeId, RequestId, Revision};
+use crate::legacy;
 use crate::planted::{self, Planted};
 use crate::row::{
     Allocation, Change, Eni, NO_NODE, Node, RecoveryKind, ReportedBind, Stray, UNKNOWN_NODES,
 };
-use crate::version::V7;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -109,7 +109,9 @@ impl Ledger {
     /// possible until the node opens its first session after the recovery. At that point, its agent
     /// accepts the ledger's list of sandboxes.
     pub fn accepts_late_report(&self, node: NodeId) -> bool {
-        self.version() >= V7 && self.recovery().is_some() && self.session(node).is_none()
+        self.recovery().is_some()
+            && self.session(node).is_none()
+            && !legacy::decides_reports_at_once(self)
     }
 
     /// Returns true if the reported sandbox `stray` is newer than the allocation or claim with this
@@ -154,7 +156,10 @@ impl Ledger {
     /// Nothing happens until all nodes have reported, so that the order of the reports does not
     /// matter.
     pub(super) fn resolve_strays(&mut self, groups: &mut Vec<EventGroup>, first: usize) {
-        if self.recoveries.strays_len() == 0 || self.version() < V7 || self.is_recovering() {
+        if self.recoveries.strays_len() == 0
+            || self.is_recovering()
+            || legacy::decides_reports_at_once(self)
+        {
             return;
         }
         let concerns_strays = |group: &&EventGroup| {

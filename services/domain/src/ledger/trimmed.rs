@@ -3,8 +3,8 @@
 
 use super::Ledger;
 use crate::event::trim;
+use crate::legacy;
 use crate::row::Change;
-use crate::version::V12;
 use std::sync::Arc;
 
 /// Returns true if these changes can be stored without their unchanged vSwitch reservations.
@@ -20,7 +20,7 @@ pub(super) fn can_trim(ledger: &Ledger, changes: &[Change]) -> bool {
         }
         is_smaller |= trimmed != *change;
     }
-    is_smaller && ledger.version() >= V12
+    is_smaller && !legacy::stores_unchanged_reservations(ledger)
 }
 
 /// Reverses [`trim`] by adding the unchanged reservations back to a change's vSwitch rows. The

@@ -3,9 +3,10 @@
 use super::{Allocation, Egress, NextAddress};
 use crate::event::Writer;
 use crate::id::*;
+use crate::legacy;
 use crate::planted::{self, Planted};
 use crate::stored::{Error, Input, Message, Output, stored};
-use crate::version::{ClusterVersion, V10};
+use crate::version::ClusterVersion;
 use crate::workload::renames_pods;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -364,7 +365,7 @@ impl Claim {
         );
         let life_cycle = self.life_cycle_mut();
         life_cycle.owners = holder.and_then(|row| row.owners.clone());
-        if let Some(holder) = holder.filter(|_| is_shared && version >= V10) {
+        if let Some(holder) = holder.filter(|_| is_shared && !legacy::omits_last_pod(version)) {
             let is_generated = holder
                 .owners
                 .iter()

@@ -5,9 +5,10 @@ use super::VSwitch;
 use crate::address::NetworkKind;
 use crate::event::Writer;
 use crate::id::InterfaceName;
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::stored::stored;
-use crate::version::{ClusterVersion, V11};
+use crate::version::ClusterVersion;
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -123,19 +124,15 @@ impl VSwitch {
 
     /// Returns true if a pod gets addresses from this vSwitch only when it requests the vSwitch
     /// explicitly. `zone` lists all vSwitches that the node can use, including this one.
-    ///
-    /// Before cluster version 11, this setting is not stored, so it is inferred. It applies if the
-    /// vSwitch's addresses are announced, and another vSwitch is more likely to be the main pod
-    /// network.
     pub fn is_opt_in<'a>(
         &self,
         version: ClusterVersion,
         zone: impl IntoIterator<Item = &'a Arc<Self>>,
     ) -> bool {
-        if version >= V11 {
-            return self.auto_assign() == Some(false);
+        if legacy::infers_auto_assign(version) {
+            return legacy::is_inferred_opt_in(self, zone);
         }
-        self.outside.is_announced() && zone.into_iter().any(|other| self.is_outranked_by(other))
+        self.auto_assign() == Some(false)
     }
 
     /// Returns true if `other` is more likely than this vSwitch to be the main pod network, judging

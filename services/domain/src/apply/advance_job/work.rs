@@ -2,12 +2,12 @@
 
 use crate::apply::{Context, Decision, begin_job, ending, recovering};
 use crate::id::{NodeId, Owner};
+use crate::legacy;
 use crate::outcome::Outcome;
 use crate::row::{
     AddressState, CALL_LIFE_MS, Cause, Change, Claim, Eni, EniState, Job, LateDetach, Lost,
     NO_NODE, Node, OnEni, Step, Work,
 };
-use crate::version::V10;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -280,10 +280,10 @@ impl<'a> JobUpdate<'a> {
         for address in addresses {
             let before = self.context.ledger.address_state(*address);
             let mut after = after(*address);
-            // After a restore, a node may report a running pod whose address is in a job. Older
-            // releases left such an address in the job. Make sure that no other pod gets it now.
-            if self.context.ledger.version() >= V10
-                && !matches!(after, AddressState::Releasing { .. })
+            // After a restore, a node may report a running pod whose address is in a job. Make
+            // sure that no other pod gets it.
+            if !matches!(after, AddressState::Releasing { .. })
+                && !legacy::jobs_ignore_reported_pods(self.context.ledger)
             {
                 after = recovering::unless_contested(self.context, *address, after);
             }

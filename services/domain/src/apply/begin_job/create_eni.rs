@@ -8,9 +8,9 @@ use crate::address::Family;
 use crate::apply::{Context, Decided, invalid, security_groups};
 use crate::id::{EniNumber, NodeId, SecurityGroup, VSwitchId};
 use crate::ledger::nodes;
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::row::{Change, Eni, EniKind, EniState, Node, VSwitch, Work};
-use crate::version::V5;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ pub(super) fn plan_eni(
         late_detach: None,
         last_instance: None,
         vlan: None,
-        planned_at_ms: (context.ledger.version() >= V5).then_some(context.now_ms),
+        planned_at_ms: (!legacy::omits_planning_time(context.ledger)).then_some(context.now_ms),
         has_own_groups: asked.has_own_groups,
     };
     let job = new_job(context, &eni, Work::CreateEni, asked.addresses.to_vec());

@@ -5,9 +5,9 @@ use super::{
 };
 use crate::apply::{Context, Decided, recovering};
 use crate::id::{EniNumber, NodeId};
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::row::{Change, Eni, EniKind, EniState, NO_NODE, Step, Work};
-use crate::version::V10;
 use std::sync::Arc;
 
 /// Starts the deletion of an ENI of `node`. For a detached ENI, pass [`NO_NODE`].
@@ -19,8 +19,10 @@ pub(super) fn decide(
 ) -> Decided {
     recovering::check_node_reported(context, node)?;
     let eni = match node {
-        NO_NODE if context.ledger.version() >= V10 => detached::detached_eni(context, number)?,
-        NO_NODE => eni_without_job(context, number)?,
+        NO_NODE if legacy::deletes_any_eni_as_detached(context.ledger) => {
+            eni_without_job(context, number)?
+        }
+        NO_NODE => detached::detached_eni(context, number)?,
         _ => attached_eni(context, node, number)?,
     };
     if eni.kind == EniKind::Trunk && !trunk_too {
@@ -44,7 +46,8 @@ pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
     recovering::check_not_recovering(context)?;
     recovering::check_no_unlisted_pod(context, eni)?;
     let mut others = context.ledger.enis_of(eni.node);
-    let may_have_members = eni.node != NO_NODE || context.ledger.version() < V10;
+    let may_have_members =
+        eni.node != NO_NODE || legacy::counts_members_of_detached_trunks(context.ledger);
     if eni.kind == EniKind::Trunk
         && may_have_members
         && others.any(|other| other.kind == EniKind::Member)
@@ -59,9 +62,9 @@ pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
             .jobs_of(eni.node)
             .filter(|job| job.eni == eni.number)
     };
-    if let Some(other) =
-        jobs().find(|job| !job.is_cancelled_by_eni_deletion() || context.ledger.version() < V10)
-    {
+    if let Some(other) = jobs().find(|job| {
+        !job.is_cancelled_by_eni_deletion() || legacy::waits_for_jobs_in_doubt(context.ledger)
+    }) {
         return Err(in_use_error(
             eni,
             format!(

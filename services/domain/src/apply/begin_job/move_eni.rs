@@ -5,11 +5,11 @@ use super::{create_eni, keep_eni, new_job, start_job, take_over};
 use crate::apply::{Context, Decided, invalid, recovering};
 use crate::id::{EniNumber, Generation, NodeId};
 use crate::ledger::nodes;
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::row::{
     AddressState, Change, Claim, Eni, EniKind, EniState, Job, NO_NODE, Node, Origin, Step, Work,
 };
-use crate::version::V10;
 use std::sync::Arc;
 
 /// Starts a job that moves the ENI to `node`. If a pod still uses the ENI, that pod's allocation is
@@ -46,7 +46,7 @@ pub(super) fn detach_and_keep(context: &Context, node: NodeId, number: EniNumber
     let ledger = context.ledger;
     if let Some(eni) = ledger
         .eni(number)
-        .filter(|eni| eni.node == node && ledger.version() >= V10)
+        .filter(|eni| eni.node == node && !legacy::keeps_only_dedicated_enis(ledger))
     {
         recovering::check_no_unlisted_pod(context, eni)?;
         if ledger

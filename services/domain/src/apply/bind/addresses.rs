@@ -7,6 +7,7 @@ use crate::apply::{Context, given};
 use crate::command::Bind;
 use crate::id::{EniId, NodeId};
 use crate::ledger::{Ledger, nodes};
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, Change, EniKind, OnEni, VSwitch};
@@ -110,8 +111,8 @@ pub(crate) fn is_shared_eni_primary(
         None => {
             let on_it = ledger.addresses_on(eni);
             node == crate::row::NO_NODE
-                && ledger.version() >= crate::version::V9
                 && on_it.iter().filter(|at| at.is_ipv4()).count() > 1
+                && !legacy::never_shares_detached_enis(ledger)
         }
     }
 }

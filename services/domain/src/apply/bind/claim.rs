@@ -9,11 +9,9 @@ use crate::command::{Bind, BindClaim};
 use crate::id::{
     AttachmentKey, ClaimId, ClaimIdentity, ClaimName, ClaimTemplateName, SecurityGroup,
 };
+use crate::legacy;
 use crate::outcome::Refusal;
-use crate::row::{
-    AddressState, Allocation, Change, Claim, ClaimState, ClaimTemplate, Migration, Policy,
-};
-use crate::version::V7;
+use crate::row::{Allocation, Change, Claim, ClaimState, ClaimTemplate, Migration, Policy};
 use std::sync::Arc;
 
 /// The claim that an ADD uses, if any, and how the ADD uses it. This is the result of validating
@@ -120,13 +118,10 @@ pub(super) fn resolve_claim_use(
             }
             let vswitch = &context.vswitch(command.vswitch)?.row;
             security_groups::validate_for_claim(vswitch, &claim.security_groups)?;
-            // A cloud job may be moving the claim's old addresses. Before cluster version 11, the
-            // ADD waits for that job. Later versions do not wait, because the job cannot finish
-            // while its zone is down. This is safe, because the old addresses cannot be reused
-            // until the job ends.
-            if context.ledger.version() < crate::version::V11 {
-                check_not_moving(context, claim)?;
-            }
+            // A cloud job may be moving the claim's old addresses. The ADD does not wait for it,
+            // because the job cannot finish while its zone is down. This is safe, because the old
+            // addresses cannot be reused until the job ends.
+            legacy::check_not_moving(context.ledger, claim)?;
             check_previous_holder_gone(context, command, claim, ended)?;
             Ok(ClaimUse::Elsewhere(claim.clone()))
         }
@@ -243,7 +238,8 @@ fn use_or_create_shared_claim(
 /// network.
 fn has_own_claim(context: &Context, command: &Bind, own: &ClaimName) -> bool {
     let key = &command.key;
-    let is_positional = context.ledger.version() < V7 || key.is_of_cluster_network();
+    let is_positional = key.is_of_cluster_network()
+        || legacy::ties_claims_to_interface_names(context.ledger.version());
     context.ledger.claim_named(own).is_some_and(|claim| {
         is_positional
             || claim.vswitch == command.vswitch
@@ -262,9 +258,10 @@ fn check_identity(
     name: &ClaimName,
     own: &ClaimName,
 ) -> Result<(), Refusal> {
-    let is_secondary =
-        matches!(name.identity, ClaimIdentity::Interface(_)) && context.ledger.version() >= V7;
-    if name == own || is_secondary && name.admits(&command.key, &command.pod, V7) {
+    let version = context.ledger.version();
+    let is_secondary = matches!(name.identity, ClaimIdentity::Interface(_))
+        && !legacy::ties_claims_to_interface_names(version);
+    if name == own || is_secondary && name.admits(&command.key, &command.pod, version) {
         Ok(())
     } else {
         Err(wrong_claim_error(name, own))
@@ -316,7 +313,7 @@ fn check_previous_holder_gone(
     // An imported sandbox may have no boot ID. In that case, a different boot ID does not prove a
     // reboot.
     let has_boot = |holder: &Allocation| {
-        !holder.boot.as_str().is_empty() || context.ledger.version() < crate::version::V6
+        !holder.boot.as_str().is_empty() || legacy::trusts_empty_boot_of_holder(context.ledger)
     };
     match context.ledger.allocation(key) {
         Some(holder)
@@ -342,20 +339,6 @@ fn check_previous_holder_gone(
 
 /// Refuses the ADD while a cloud job is moving one of the claim's addresses. The previous pod may
 /// still use the address until the cloud has removed it from the old ENI.
-fn check_not_moving(context: &Context, claim: &Claim) -> Result<(), Refusal> {
-    let job_of = |at| match context.ledger.address_state(at) {
-        Some(AddressState::Reserved { job, .. } | AddressState::Releasing { job, .. }) => Some(job),
-        _ => None,
-    };
-    match claim.addresses.iter().find_map(|at| job_of(*at)) {
-        None => Ok(()),
-        Some(job) => Err(Refusal::HeldByLiveHolder {
-            claim: claim.name.clone(),
-            holder: format!("its previous pod, until cloud job {job} has moved the address"),
-            settled_at_ms: None,
-        }),
-    }
-}
 
 fn describe_sandbox(context: &Context, key: &AttachmentKey, holder: Option<&Allocation>) -> String {
     let node = holder.and_then(|holder| context.ledger.node(holder.node));
@@ -433,10 +416,10 @@ pub(super) fn bind(
             last_use: create_claim::last_use(context, name, allocation),
             handover: 0,
             is_explicit: false,
-            first_add_wall_ms: if context.ledger.version() >= crate::version::V9 {
-                context.wall_ms
-            } else {
+            first_add_wall_ms: if legacy::omits_time_of_first_add(context.ledger) {
                 0
+            } else {
+                context.wall_ms
             },
             life_cycle: None,
             egress: None,

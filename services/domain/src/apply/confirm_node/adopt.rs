@@ -5,8 +5,8 @@ use super::{LIVE_MAX, ReportProcessor};
 use crate::apply::ending::{self, Ending};
 use crate::command::{Live, Word};
 use crate::id::{AttachmentKey, Generation};
+use crate::legacy;
 use crate::row::{AddressState, Allocation, Change, ClaimState, Eni, EniState, UNKNOWN_PARAMETERS};
-use crate::version::V10;
 use std::sync::Arc;
 
 // === impl Work ===
@@ -74,8 +74,8 @@ impl ReportProcessor<'_, '_> {
         let is_alone = { ledger.addresses_on(row) }
             .iter()
             .all(|at| live.addresses.contains(at));
-        let has_job =
-            ledger.version() >= V10 && ledger.jobs_of(row.node).any(|job| job.eni == row.number);
+        let has_job = ledger.jobs_of(row.node).any(|job| job.eni == row.number)
+            && !legacy::moves_enis_with_jobs(ledger);
         if row.node == node.id || !is_alone || has_job {
             return None;
         }

@@ -6,8 +6,8 @@ use super::ReportProcessor;
 use crate::apply::given;
 use crate::command::Live;
 use crate::id::VSwitchId;
+use crate::legacy;
 use crate::row::{AddressState, Allocation, Claim, ReportedBind, StrayCause};
-use crate::version::V7;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -102,7 +102,9 @@ impl ReportProcessor<'_, '_> {
                 | AddressState::Cooling { .. }
                 | AddressState::Answered { .. },
             ) => Ok(()),
-            Some(AddressState::Foreign) if ledger.version() >= V7 => Ok(()),
+            Some(AddressState::Foreign) if !legacy::keeps_reported_addresses_foreign(ledger) => {
+                Ok(())
+            }
             Some(_) => Err(StrayCause::UsedTwice),
         }
     }

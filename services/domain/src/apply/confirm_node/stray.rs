@@ -4,8 +4,9 @@
 use super::ReportProcessor;
 use crate::command::Live;
 use crate::id::AttachmentKey;
+use crate::legacy;
 use crate::row::{AddressState, Change, Phase, Stray, StrayCause, StrayDetails};
-use crate::version::{V7, V13};
+use crate::version::V13;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -102,7 +103,7 @@ impl ReportProcessor<'_, '_> {
             addresses: live.addresses.clone(),
             cause,
             since: self.context.revision,
-            details: (self.context.ledger.version() >= V7).then(|| StrayDetails {
+            details: (!legacy::decides_reports_at_once(ledger)).then(|| StrayDetails {
                 generation: self.next_generation(),
                 eni: live.eni.clone(),
                 bind: live.bind.clone(),
@@ -145,7 +146,9 @@ impl ReportProcessor<'_, '_> {
             ) => {
                 self.set_state(address, AddressState::Quarantined { since });
             }
-            Some(AddressState::Foreign) if self.context.ledger.version() >= V7 => {
+            Some(AddressState::Foreign)
+                if !legacy::keeps_reported_addresses_foreign(self.context.ledger) =>
+            {
                 self.set_state(address, AddressState::Quarantined { since });
             }
             Some(AddressState::Held { claim, .. }) => {

@@ -5,7 +5,7 @@ use crate::command::{Command, Recover};
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::{ClaimState, Phase, Policy, RecoveryKind, StrayCause};
-use crate::version::{ClusterVersion, V4};
+use crate::version::{ClusterVersion, V4, V5};
 
 fn live(container: &str, address: &str) -> Live {
     Live {

@@ -7,9 +7,9 @@ use crate::apply::{Context, Decision, recovering};
 use crate::command::CreateClaim;
 use crate::id::{ClaimId, ClaimIdentity, ClaimName, SecurityGroup};
 use crate::ledger::Ledger;
+use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, Change, Claim, ClaimState};
-use crate::version::{V5, V7, V8};
 use std::sync::Arc;
 
 /// Finds the allocation of the running pod that the claim `name` is for, so that a new claim can
@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// Returns `None` if the pod has the primary address of a shared ENI, because that address cannot
 /// leave its ENI.
 pub fn find_adoptable_allocation(ledger: &Ledger, name: &ClaimName) -> Option<Arc<Allocation>> {
-    if ledger.version() < V5 {
+    if legacy::refuses_claims_for_running_pods(ledger) {
         return None;
     }
     let mut rows = ledger.pod_allocations(&name.cluster, &name.namespace, name.pod()?);
@@ -35,11 +35,14 @@ pub fn find_adoptable_allocation(ledger: &Ledger, name: &ClaimName) -> Option<Ar
 /// Finds an imported allocation that a new claim for a virtual machine or an IPAMClaim can take
 /// over. Such a claim has no pod name, so the allocation is found by the requested address.
 fn find_imported_allocation(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
+    if legacy::refuses_claims_for_imported_machines(ledger) {
+        return None;
+    }
     let row = ledger.holder(*command.addresses.first()?)?;
     let version = ledger.version();
     let is_its = command.name.has_owner() && command.name.admits(&row.key, &row.pod, version);
     let is_dynamic = is_adoptable(ledger, row, &[]);
-    (version >= V7 && is_its && is_dynamic && row.is_adopted()).then(|| Arc::clone(row))
+    (is_its && is_dynamic && row.is_adopted()).then(|| Arc::clone(row))
 }
 
 /// Returns true if a claim with these security groups can take over a running pod's addresses
@@ -49,7 +52,8 @@ pub fn is_adoptable(ledger: &Ledger, row: &Allocation, groups: &[SecurityGroup])
         .eni
         .as_ref()
         .and_then(|id| ledger.eni_named(row.node, id));
-    let has_groups = ledger.version() >= V8 && eni.is_some_and(|eni| eni.security_groups == groups);
+    let has_groups = eni.is_some_and(|eni| eni.security_groups == groups)
+        && !legacy::refuses_groups_for_running_pods(ledger);
     row.claim.is_none() && !is_tied_to_eni(ledger, row) && (groups.is_empty() || has_groups)
 }
 
@@ -71,7 +75,7 @@ pub(super) fn decide(
     };
     let claim = Claim {
         security_groups: command.security_groups.clone(),
-        is_explicit: holder.eni.is_some() && context.ledger.version() >= V8,
+        is_explicit: holder.eni.is_some() && !legacy::omits_explicit_mark(context.ledger),
         ..new_claim(context, id, &command.name, command.policy)
     };
     let changes = adopt(context, &holder, claim)?.into();

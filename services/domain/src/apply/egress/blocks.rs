@@ -1,33 +1,12 @@
 //! Grants, splits and takes back the blocks of source ports of an egress claim.
 
+pub(super) mod legacy;
+
 use super::check_all_reported;
 use crate::apply::{Context, invalid};
 use crate::id::{NodeId, Revision};
 use crate::outcome::Refusal;
 use crate::row::{BlockState, Claim, Egress, PORTS_PER_NODE_MIN, PortBlock, PortRange};
-
-/// Grants a block of `ports_per_node` ports to a node that has none.
-pub(super) fn grant(
-    context: &Context,
-    claim: &Claim,
-    egress: &mut Egress,
-    node: NodeId,
-) -> Result<(), Refusal> {
-    context.node(node)?;
-    if egress.is_ending || egress.block_of(node).is_some() {
-        return Ok(());
-    }
-    check_all_reported(context)?;
-    let ports = egress.free_ports(node, context.now_ms).ok_or_else(|| Refusal::InUse {
-        what: "claim",
-        name: claim.name.to_string(),
-        by: "all its blocks of ports are taken or cooling; lower its portsPerNode, or run its pods on fewer nodes".into(),
-    })?;
-    forget_cooled(egress, context.now_ms);
-    egress.blocks.retain(|block| !block.ports.overlaps(ports));
-    insert(egress, granted(node, ports));
-    Ok(())
-}
 
 /// Grants `ports` to the node. The node also keeps the ports that it already has.
 pub(super) fn add(
@@ -123,25 +102,6 @@ pub(super) fn adopt(
         // 32 ports. No node ever holds such a small block, so the remainder must be out of date.
         // Drop it.
         egress.blocks.retain(|block| block.ports.is_valid_block());
-    }
-    Ok(())
-}
-
-/// The variant of [`adopt`] for cluster version 11, in which a node reports a single block. If a
-/// stored block overlaps the reported block, the whole stored block is dropped.
-pub(super) fn adopt_single(
-    context: &Context,
-    egress: &mut Egress,
-    node: NodeId,
-    ports: PortRange,
-) -> Result<(), Refusal> {
-    if ports.size() < PORTS_PER_NODE_MIN {
-        return Err(invalid("ports", format!("{ports} is no block")));
-    }
-    if is_report_awaited(context, node) {
-        let is_kept = |block: &PortBlock| block.node != node && !block.ports.overlaps(ports);
-        egress.blocks.retain(is_kept);
-        insert(egress, granted(node, ports));
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Handles the ENIs of a node that is being removed.
 //!
 //! Attached ENIs are detached. The leader later deletes those that no claim needs. ENIs that are
-//! not attached yet are deleted at once. Before cluster version 10, all ENIs were deleted at once.
+//! not attached yet are deleted at once.
 //!
 //! An ENI that is dedicated to one claim is an exception: `kept.rs` keeps it for the claim's next
 //! pod.
@@ -10,9 +10,9 @@ use super::kept;
 use crate::apply::Context;
 use crate::apply::begin_job::{detach_job, job_removal, take_off_node};
 use crate::id::JobId;
+use crate::legacy;
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Change, Eni, EniState, Job, Node, Step, Work};
-use crate::version::{V4, V10};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ pub(super) fn remove_enis(context: &Context, changes: &mut Vec<Change>, node: &N
     for (place, eni) in enis.into_iter().enumerate() {
         // The index fits into a job ID, because a node has far fewer than 64 ENIs.
         let new_job_id = JobId::of(context.revision, place as u8);
-        let is_kept = eni.state == EniState::InUse && context.ledger.version() >= V10;
+        let is_kept =
+            eni.state == EniState::InUse && !legacy::keeps_only_dedicated_enis(context.ledger);
         if is_kept && is_outdated(context, eni) {
             // After a recovery, the ENI's row may be out of date. So start no job, and let the
             // audit find out where the ENI is. A job would also tie up addresses that nodes may
@@ -63,7 +64,8 @@ pub(super) fn remove_enis(context: &Context, changes: &mut Vec<Change>, node: &N
         let released = release(context, changes, &goes);
         let after = Eni {
             state: EniState::Leaving,
-            last_instance: (context.ledger.version() >= V10).then(|| node.identity.clone()),
+            last_instance: (!legacy::omits_last_instance(context.ledger))
+                .then(|| node.identity.clone()),
             ..(**eni).clone()
         };
         if after != **eni {
@@ -127,8 +129,9 @@ pub(super) fn release(
             Some(decided @ Some(AddressState::Cooling { .. } | AddressState::Free { .. })) => {
                 *decided = Some(after.clone());
             }
-            // Static addresses on ENIs exist only from cluster version 4 on.
-            Some(said @ Some(AddressState::Held { .. })) if context.ledger.version() >= V4 => {
+            Some(said @ Some(AddressState::Held { .. }))
+                if !legacy::keeps_claims_off_enis(context.ledger) =>
+            {
                 *said = Some(after.clone());
             }
             Some(_) => continue,

@@ -5,8 +5,8 @@ use super::enis::{DepartingEni, release};
 use crate::apply::Context;
 use crate::apply::begin_job::origin;
 use crate::id::JobId;
+use crate::legacy;
 use crate::row::{Change, Eni, EniState, Job, NO_NODE, Node, Step, Work};
-use crate::version::V4;
 use std::sync::Arc;
 
 /// If the ENI is dedicated to one claim, adds the changes that detach and keep it, and returns
@@ -62,7 +62,7 @@ fn is_dedicated_to_claim(context: &Context, eni: &Eni) -> bool {
             && !claim.addresses.iter().any(contested)
     });
     let stays = eni.id.is_some() && eni.state != EniState::Leaving;
-    is_whole && stays && context.ledger.version() >= V4
+    is_whole && stays && !legacy::keeps_claims_off_enis(context.ledger)
 }
 
 fn new_detach_job(context: &Context, eni: &Eni, node: &Node, id: JobId) -> Job {

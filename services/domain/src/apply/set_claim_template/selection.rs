@@ -4,9 +4,10 @@
 use super::slots;
 use crate::apply::set_pod_networking::selector;
 use crate::apply::{Context, invalid};
+use crate::legacy;
 use crate::outcome::Refusal;
 use crate::row::{ClaimState, ClaimTemplate};
-use crate::version::{V6, V9};
+use crate::version::V9;
 use std::sync::Arc;
 
 pub(super) fn check(
@@ -15,14 +16,13 @@ pub(super) fn check(
     known: Option<&Arc<ClaimTemplate>>,
 ) -> Result<(), Refusal> {
     selector::validated_labels("pod_labels", template.selector.as_ref())?;
-    let version = context.ledger.version();
     let name = &template.name;
     // Allow changing the workload while no slot is in use, so that a mistake can be corrected
     // without losing the addresses.
     let is_vacant = slots(context, known)
         .iter()
         .all(|(_, claim)| matches!(claim.state, ClaimState::Held { .. }));
-    let may_change = version >= V9 && is_vacant;
+    let may_change = is_vacant && !legacy::fixes_template_workload(context.ledger);
     if let Some(before) = known
         && (before.workload != template.workload && !may_change
             || before.vswitch != template.vswitch)
@@ -35,9 +35,10 @@ pub(super) fn check(
         return Err(invalid("workload", reason));
     }
     let is_twin = |other: &&Arc<ClaimTemplate>| {
-        // From cluster version 6 on, two templates may have the same workload and selector if their
-        // vSwitches differ, because they then apply to different interfaces.
-        let is_apart = other.vswitch != template.vswitch && version >= V6;
+        // Two templates may have the same workload and selector if their vSwitches differ, because
+        // they then apply to different interfaces.
+        let is_apart = other.vswitch != template.vswitch
+            && !legacy::allows_one_template_per_workload(context.ledger);
         other.name != *name
             && other.name.cluster == name.cluster
             && other.name.namespace == name.namespace

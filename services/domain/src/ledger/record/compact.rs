@@ -5,18 +5,17 @@ use super::Records;
 use crate::address::number;
 use crate::ledger::Ledger;
 use crate::ledger::addresses::CompactState;
+use crate::legacy;
 use crate::row::Allocation;
-use crate::version::V5;
 
 // === impl Ledger ===
 
 impl Ledger {
     /// Like [`Ledger::records`], but merges an allocation and its addresses into one
-    /// [`super::Record::Bound`] where possible. It does so only from cluster version 5 on, when
-    /// every member can read that.
+    /// [`super::Record::Bound`] where possible.
     pub fn compact_records(&self) -> Records {
         Records {
-            is_compact: self.version() >= V5,
+            is_compact: !legacy::never_merges_records(self),
             ..self.records()
         }
     }

@@ -4,9 +4,9 @@
 use super::{Record, SnapshotHeader, UPGRADES, Upgrade, upgrade, vswitch};
 use crate::address::{address, number};
 use crate::ledger::{Error, Ledger, warm};
+use crate::legacy;
 use crate::reference::{self, Target};
 use crate::row::Change;
-use crate::version::V1;
 use std::sync::Arc;
 
 // === impl Ledger ===
@@ -56,7 +56,7 @@ impl Ledger {
     /// lost its cluster record would reset the cluster to version 1.
     fn check_format(&self, header: &SnapshotHeader) -> Result<(), Error> {
         let version = header.state_version;
-        let what = match (version > 1, self.version() > V1) {
+        let what = match (version > 1, !legacy::omits_version(self.version())) {
             (true, false) => "no cluster version above 1",
             (false, true) => "a cluster version above 1",
             _ => return Ok(()),

@@ -4,8 +4,8 @@
 
 use super::Record;
 use crate::ledger::Ledger;
+use crate::legacy;
 use crate::row::{Notes, VSwitch};
-use crate::version::V6;
 use std::sync::Arc;
 
 /// The maximum number of reservations in one record. Even with the longest texts, the record then
@@ -18,7 +18,7 @@ const EXCLUDED_MAX: usize = 256;
 pub(super) fn records(ledger: &Ledger) -> Vec<Record> {
     let rows = ledger.vswitches().flat_map(|row| {
         let is_large = row.reservations().len() > RESERVATIONS_MAX || !row.networks().is_empty();
-        if is_large && ledger.version() >= V6 {
+        if is_large && !legacy::never_splits_vswitch_records(ledger) {
             parts(row)
         } else {
             vec![row.clone()]

@@ -1,7 +1,6 @@
 //! Old rules for ENIs and cloud jobs.
 
 use super::*;
-use crate::address::AddressRange;
 use crate::apply::{SETTLE_MS, is_shared_eni_primary};
 
 const PRIMARY: &str = "10.1.0.5";
@@ -208,19 +207,6 @@ fn an_address_without_its_eni_is_freed() {
         let node = cloud.node;
         plant_warm(&mut cloud, node, "10.2.0.5");
         reclaims(&mut cloud, node, "10.2.0.5")
-    });
-}
-
-/// Promise: from version 9 on, a claim's named address is chosen although it is warm in a cloud.
-#[test]
-fn a_warm_address_in_a_cloud_is_chosen() {
-    changed_in(V9, [false, true], |version| {
-        let mut cloud = in_pool(version, NodeMode::Shared, 2, 3);
-        cloud.in_use(&["10.2.0.5", "10.2.0.6"]);
-        let (first, last) = (ip("10.2.0.6"), ip("10.2.0.6"));
-        let ledger = &cloud.world.ledger;
-        let vswitch = ledger.vswitch(cloud.vswitch).expect("there");
-        crate::choose::free_sets(ledger, vswitch, &[AddressRange { first, last }], 1).is_ok()
     });
 }
 

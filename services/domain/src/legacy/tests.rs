@@ -1,6 +1,5 @@
-//! Tests of rules that a later cluster version has changed. Old log entries must replay to the same
-//! hashes, so the ledger keeps each old rule. Old rules that are not here are tested beside their
-//! command, as the control of the new rule.
+//! Tests of the old rules. Most compare a command's result at the last version of an old rule with
+//! its result at later versions.
 
 mod binds;
 mod claims;
