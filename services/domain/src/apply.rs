@@ -86,7 +86,8 @@ use crate::id::{NodeId, Revision, VSwitchId};
 use crate::ledger::{Ledger, nodes, vswitches};
 use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
-use crate::row::Change;
+use crate::row::{Change, Node};
+use std::sync::Arc;
 
 pub use begin_job::{DETACHED_ADDRESSES_MAX, JOB_ADDRESSES_MAX};
 pub(crate) use bind::addresses::is_shared_eni_primary;
@@ -264,9 +265,28 @@ fn invalid(field: &'static str, reason: impl Into<String>) -> Refusal {
     }
 }
 
+/// Returns the change that `edit` makes to a node's row, or `None` if the row stays the same.
+fn edit_node(before: &Arc<Node>, edit: impl FnOnce(&mut Node)) -> Option<Change> {
+    let mut after = Node::clone(before);
+    edit(&mut after);
+    (after != **before).then(|| Change::Node {
+        id: before.id,
+        before: Some(Arc::clone(before)),
+        after: Some(Arc::new(after)),
+    })
+}
+
 // === impl Decision ===
 
 impl Decision {
+    /// Returns the decision of a command that changes at most one row, and has no result to report.
+    fn done(change: Option<Change>) -> Self {
+        Self {
+            changes: Vec::from_iter(change),
+            outcome: Outcome::Done,
+        }
+    }
+
     fn nothing(outcome: Outcome) -> Self {
         Self {
             changes: Vec::new(),

@@ -1,12 +1,11 @@
 //! Records the IP address from which a boot of a node calls the servers. Other commands use it to
 //! tell a reboot from a clone of the machine.
 
-use super::{Context, Decided, Decision, invalid};
+use super::{Context, Decided, Decision, edit_node, invalid};
 use crate::command::NoteBoot;
 use crate::id::BootId;
 use crate::outcome::Outcome;
-use crate::row::{BOOT_ADDRESSES_MAX, BootAddresses, Change, Node};
-use std::sync::Arc;
+use crate::row::{BOOT_ADDRESSES_MAX, BootAddresses, Node};
 
 /// The number of most recently seen boots that stay in a node's row even without allocations.
 const RECENT_BOOTS: usize = 4;
@@ -32,18 +31,8 @@ pub(super) fn decide(context: &Context, command: &NoteBoot) -> Decided {
     let recent = boots.split_off(boots.len().saturating_sub(RECENT_BOOTS));
     boots.retain(|known| is_in_use(context, before, &known.boot));
     boots.extend(recent);
-    let after = Node {
-        boots,
-        ..(**before).clone()
-    };
-    Ok(Decision {
-        changes: vec![Change::Node {
-            id: command.node,
-            before: Some(Arc::clone(before)),
-            after: Some(Arc::new(after)),
-        }],
-        outcome: Outcome::Done,
-    })
+    let change = edit_node(before, |node| node.boots = boots);
+    Ok(Decision::done(change))
 }
 
 /// Returns true if the boot has allocations, or if the node's last session belongs to it.

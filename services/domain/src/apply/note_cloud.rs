@@ -1,11 +1,11 @@
 //! Records information about the cloud that later leaders need, such as a node's usable ENI
 //! capacity or an ENI's security groups.
 
-use super::{Context, Decided, Decision, recovering, security_groups};
+use super::{Context, Decided, Decision, edit_node, recovering, security_groups};
 use crate::command::NoteCloud;
 use crate::id::{EniNumber, NodeId, SecurityGroup};
-use crate::outcome::{Outcome, Refusal};
-use crate::row::{Change, Cluster, Eni, NO_NODE, Node, Room};
+use crate::outcome::Refusal;
+use crate::row::{Change, Cluster, Eni, NO_NODE, Room};
 use std::sync::Arc;
 
 /// The maximum number of pods that an error message lists.
@@ -43,22 +43,12 @@ pub(super) fn decide(context: &Context, command: &NoteCloud) -> Decided {
             ..before
         }),
     };
-    Ok(Decision {
-        changes: change.into_iter().collect(),
-        outcome: Outcome::Done,
-    })
+    Ok(Decision::done(change))
 }
 
 fn usable(context: &Context, id: NodeId, usable: Option<Room>) -> Changed {
     let before = &context.node(id)?.row;
-    Ok((before.usable != usable).then(|| Change::Node {
-        id,
-        before: Some(Arc::clone(before)),
-        after: Some(Arc::new(Node {
-            usable,
-            ..(**before).clone()
-        })),
-    }))
+    Ok(edit_node(before, |node| node.usable = usable))
 }
 
 fn groups(context: &Context, number: EniNumber, groups: &[SecurityGroup]) -> Changed {

@@ -78,14 +78,7 @@ pub(super) fn record_node_report(context: &Context, id: NodeId) -> Option<Change
         .node(id)
         .filter(|row| row.pool.is_some() && !legacy::has_no_cloud_gate(context.ledger))?;
     let reported_in = Some(context.ledger.recovery()?.began);
-    (before.reported_in != reported_in).then(|| Change::Node {
-        id,
-        before: Some(before.clone()),
-        after: Some(Arc::new(Node {
-            reported_in,
-            ..(**before).clone()
-        })),
-    })
+    super::edit_node(before, |node| node.reported_in = reported_in)
 }
 
 /// Marks the node as having reported, and closes the recovery if it was the last one. Addresses

@@ -1,16 +1,15 @@
 //! Changes a node's fencing state, such as the list of pods that the node must block. The leader
 //! may send the same proposal twice, so a proposal that is out of date has no effect.
 
-use super::{Context, Decided, Decision};
+use super::{Context, Decided, Decision, edit_node};
 use crate::command::{FenceChange, SetFence};
-use crate::outcome::Outcome;
-use crate::row::{Change, FencedBind, Node};
+use crate::row::FencedBind;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &SetFence) -> Decided {
     let before = &context.node(command.node)?.row;
-    let mut after = Node::clone(before);
-    let binds = &mut after.fences.binds;
+    let mut fences = before.fences.clone();
+    let binds = &mut fences.binds;
     match &command.change {
         FenceChange::Add {
             key,
@@ -39,17 +38,8 @@ pub(super) fn decide(context: &Context, command: &SetFence) -> Decided {
             let row = context.ledger.allocation(&bind.key);
             bind.generation != *generation || row.is_some_and(|row| row.generation == *generation)
         }),
-        FenceChange::Tunnelled(networks) => after.fences.tunnelled.clone_from(networks),
+        FenceChange::Tunnelled(networks) => fences.tunnelled.clone_from(networks),
     }
-    if after == **before {
-        return Ok(Decision::nothing(Outcome::Done));
-    }
-    Ok(Decision {
-        changes: vec![Change::Node {
-            id: command.node,
-            before: Some(Arc::clone(before)),
-            after: Some(Arc::new(after)),
-        }],
-        outcome: Outcome::Done,
-    })
+    let change = edit_node(before, |node| node.fences = fences);
+    Ok(Decision::done(change))
 }

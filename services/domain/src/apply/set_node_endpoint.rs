@@ -1,29 +1,15 @@
 //! Records the addresses and overlay port that a node's agent has reported.
 
-use super::{Context, Decided, Decision};
+use super::{Context, Decided, Decision, edit_node};
 use crate::command::SetNodeEndpoint;
-use crate::outcome::Outcome;
-use crate::row::{Change, Node};
-use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &SetNodeEndpoint) -> Decided {
     let before = &context.node(command.node)?.row;
     command.endpoint.check()?;
-    if before.endpoint.as_ref() == Some(&command.endpoint) {
-        return Ok(Decision::nothing(Outcome::Done));
-    }
-    let after = Node {
-        endpoint: Some(command.endpoint.clone()),
-        ..(**before).clone()
-    };
-    Ok(Decision {
-        changes: vec![Change::Node {
-            id: command.node,
-            before: Some(Arc::clone(before)),
-            after: Some(Arc::new(after)),
-        }],
-        outcome: Outcome::Done,
-    })
+    let change = edit_node(before, |node| {
+        node.endpoint = Some(command.endpoint.clone())
+    });
+    Ok(Decision::done(change))
 }
 
 #[cfg(test)]

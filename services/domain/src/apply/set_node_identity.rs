@@ -1,11 +1,10 @@
 //! Updates a node's machine ID, so that every later leader rejects an agent that still has the old
 //! ID.
 
-use super::{Context, Decided, Decision, invalid};
+use super::{Context, Decided, Decision, edit_node, invalid};
 use crate::command::SetNodeIdentity;
 use crate::outcome::Outcome;
-use crate::row::{Change, Node};
-use std::sync::Arc;
+use crate::row::Node;
 
 pub(super) fn decide(context: &Context, command: &SetNodeIdentity) -> Decided {
     let before = &context.node(command.node)?.row;
@@ -19,18 +18,8 @@ pub(super) fn decide(context: &Context, command: &SetNodeIdentity) -> Decided {
         );
         return Err(invalid("machine", reason));
     }
-    let after = Node {
-        identity: command.identity.clone(),
-        ..(**before).clone()
-    };
-    Ok(Decision {
-        changes: vec![Change::Node {
-            id: command.node,
-            before: Some(Arc::clone(before)),
-            after: Some(Arc::new(after)),
-        }],
-        outcome: Outcome::Done,
-    })
+    let change = edit_node(before, |node| node.identity = command.identity.clone());
+    Ok(Decision::done(change))
 }
 
 fn why_cannot_change(

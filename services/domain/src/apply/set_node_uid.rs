@@ -1,29 +1,13 @@
 //! Records the UID of a node's Kubernetes Node object, so that any later leader can detect that the
 //! object was deleted.
 
-use super::{Context, Decided, Decision};
+use super::{Context, Decided, Decision, edit_node};
 use crate::command::SetNodeUid;
-use crate::outcome::Outcome;
-use crate::row::{Change, Node};
-use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &SetNodeUid) -> Decided {
     let before = &context.node(command.node)?.row;
-    if before.uid.as_ref() == Some(&command.uid) {
-        return Ok(Decision::nothing(Outcome::Done));
-    }
-    let after = Node {
-        uid: Some(command.uid.clone()),
-        ..(**before).clone()
-    };
-    Ok(Decision {
-        changes: vec![Change::Node {
-            id: command.node,
-            before: Some(Arc::clone(before)),
-            after: Some(Arc::new(after)),
-        }],
-        outcome: Outcome::Done,
-    })
+    let change = edit_node(before, |node| node.uid = Some(command.uid.clone()));
+    Ok(Decision::done(change))
 }
 
 #[cfg(test)]
