@@ -1,5 +1,7 @@
 //! Suggests similar names for a mistyped one.
 
+pub use strsim::levenshtein as edit_distance;
+
 /// The maximum number of suggestions, so that they fit on one line.
 const NEAR_MAX: usize = 4;
 /// The largest edit distance at which a name is still suggested.
@@ -20,41 +22,9 @@ pub(super) fn closest_names<'a>(typed: &str, names: impl Iterator<Item = &'a str
     measured.into_iter().map(|(_, name)| name).collect()
 }
 
-/// Returns the Levenshtein distance: how many bytes must be inserted, deleted or replaced to turn
-/// one string into the other.
-pub fn edit_distance(source: &str, target: &str) -> usize {
-    let mut row: Vec<usize> = (0..=target.len()).collect();
-    for (at, left) in source.bytes().enumerate() {
-        let mut diagonal = at;
-        row[0] = at + 1;
-        for (column, right) in target.bytes().enumerate() {
-            let replaced = diagonal + usize::from(left != right);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[target.len()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Promise: the distance is the least number of changes.
-    #[test]
-    fn distances() {
-        let table = [
-            ("", "", 0),
-            ("abc", "", 3),
-            ("", "ab", 2),
-            ("kitten", "sitting", 3),
-            ("4xlrage", "4xlarge", 2),
-            ("same", "same", 0),
-        ];
-        for (one, other, distance) in table {
-            assert_eq!(edit_distance(one, other), distance, "{one} {other}");
-        }
-    }
 
     /// Promise: the nearest stand first, few, and what is far off is not named at all.
     #[test]
