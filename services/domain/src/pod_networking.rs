@@ -9,6 +9,7 @@ mod tests;
 
 use crate::id::PodNetworkingName;
 use crate::row::{AllocationType, LabelRequirement, LabelSelector, PodNetworking};
+use crate::workload::WorkloadKind;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,9 +33,6 @@ impl Labelled for Labels {
 /// The label that holds a namespace's own name. Kubernetes has set it on every namespace since
 /// version 1.21.
 pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
-/// The kind of owner whose pods keep their names when they are re-created. Pods without an owner
-/// are also assumed to keep their names.
-const KEEPS_NAMES: &str = "StatefulSet";
 
 /// The properties of a pod that PodNetworking rules are matched against.
 #[derive(Clone, Copy, Debug)]
@@ -141,9 +139,11 @@ impl PodNetworking {
     }
 }
 
+/// Returns true if the pods of this owner keep their names when they are re-created. Pods without
+/// an owner are assumed to do so.
 fn keeps_its_name(owner: &str) -> bool {
     let kind = owner.split_once('/').map_or(owner, |(kind, _)| kind);
-    kind.is_empty() || kind == KEEPS_NAMES
+    kind.is_empty() || WorkloadKind::named(kind) == Some(WorkloadKind::StatefulSet)
 }
 
 // === impl Mismatch ===

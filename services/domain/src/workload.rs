@@ -9,30 +9,36 @@ use std::fmt;
 /// The length to which Kubernetes truncates a name before it appends a random suffix
 /// (`GenerateName` in k8s.io/apiserver, names.go).
 const GENERATED_BASE_MAX: usize = 58;
-/// The kinds of controllers that name their pods after themselves, each with its short name in
-/// kubectl.
-const KINDS: [(&str, &str); 9] = [
-    ("CloneSet", "clone"),
-    ("CronJob", "cj"),
-    ("DaemonSet", "ds"),
-    ("Deployment", "deploy"),
-    ("Job", "job"),
-    ("ReplicaSet", "rs"),
-    ("ReplicationController", "rc"),
-    ("Rollout", "ro"),
-    ("StatefulSet", "sts"),
+/// Each known kind, with its name in Kubernetes and its short name in kubectl.
+const KINDS: [(WorkloadKind, &str, &str); 9] = [
+    (WorkloadKind::CloneSet, "CloneSet", "clone"),
+    (WorkloadKind::CronJob, "CronJob", "cj"),
+    (WorkloadKind::DaemonSet, "DaemonSet", "ds"),
+    (WorkloadKind::Deployment, "Deployment", "deploy"),
+    (WorkloadKind::Job, "Job", "job"),
+    (WorkloadKind::ReplicaSet, "ReplicaSet", "rs"),
+    (
+        WorkloadKind::ReplicationController,
+        "ReplicationController",
+        "rc",
+    ),
+    (WorkloadKind::Rollout, "Rollout", "ro"),
+    (WorkloadKind::StatefulSet, "StatefulSet", "sts"),
 ];
 
-/// The kinds of Kubernetes controllers that give every pod a new name. Stored rows depend on this
-/// list, so changing it needs a new cluster version.
-const RENAMING_KINDS: [&str; 6] = [
-    "CronJob",
-    "DaemonSet",
-    "Deployment",
-    "Job",
-    "ReplicaSet",
-    "ReplicationController",
-];
+/// A kind of controller that names its pods after itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkloadKind {
+    CloneSet,
+    CronJob,
+    DaemonSet,
+    Deployment,
+    Job,
+    ReplicaSet,
+    ReplicationController,
+    Rollout,
+    StatefulSet,
+}
 
 /// Describes which pods a claim template is for, within the template's namespace. If both a
 /// workload and a selector are set, a pod must match both.
@@ -75,9 +81,14 @@ pub fn pod_prefix(workload: &str) -> Option<String> {
 }
 
 /// Returns true if this owner is known to give every pod a new name. Other owners, such as database
-/// operators, may reuse names.
+/// operators, may reuse names. Stored rows depend on this list, so changing it needs a new cluster
+/// version.
 pub fn renames_pods(owner: &str) -> bool {
-    RENAMING_KINDS.contains(&split(owner).0)
+    use WorkloadKind::*;
+    matches!(
+        WorkloadKind::of(owner),
+        Some(CronJob | DaemonSet | Deployment | Job | ReplicaSet | ReplicationController)
+    )
 }
 
 /// Interprets a pod's name as that of a StatefulSet's pod, and returns the StatefulSet and the
@@ -91,15 +102,18 @@ pub fn stateful_set_of(pod: &PodName) -> Option<(String, u32)> {
 /// If a Job's name looks as if a CronJob generated it, returns that CronJob's name. A CronJob names
 /// its Jobs by appending the scheduled time in minutes since 1970.
 pub fn cron_job_of(job: &str) -> Option<&str> {
-    let (name, minute) = job.strip_prefix("Job/")?.rsplit_once('-')?;
+    if WorkloadKind::of(job) != Some(WorkloadKind::Job) {
+        return None;
+    }
+    let (name, minute) = split(job).1.rsplit_once('-')?;
     (minute.len() >= 8 && minute.bytes().all(|byte| byte.is_ascii_digit())).then_some(name)
 }
 
 fn known_kind(typed: &str) -> Option<&'static str> {
     let mut kinds = KINDS.into_iter();
     let found =
-        kinds.find(|(kind, short)| is_spelling_of(typed, kind) || is_spelling_of(typed, short));
-    found.map(|(kind, _)| kind)
+        kinds.find(|(_, kind, short)| is_spelling_of(typed, kind) || is_spelling_of(typed, short));
+    found.map(|(_, kind, _)| kind)
 }
 
 /// Returns true if `typed` is a spelling of `kind` that kubectl accepts: in any letter case, in the
@@ -113,6 +127,19 @@ fn is_spelling_of(typed: &str, kind: &str) -> bool {
             })
     };
     is(kind, "") || is(kind, "s") || is(kind, "es") || is(kind.trim_end_matches('y'), "ies")
+}
+
+impl WorkloadKind {
+    /// Returns the kind of an owner "KIND/NAME" in Kubernetes' spelling, or `None` if the kind is
+    /// unknown.
+    pub fn of(owner: &str) -> Option<Self> {
+        Self::named(split(owner).0)
+    }
+
+    pub(crate) fn named(text: &str) -> Option<Self> {
+        let found = KINDS.into_iter().find(|(_, name, _)| *name == text);
+        found.map(|(kind, ..)| kind)
+    }
 }
 
 impl ClaimTemplate {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use berth_proto::v1::{PolicyRequirement, PolicySelector};
+use berth_proto::v1::{PolicyRequirement, PolicySelector, SelectorOperator};
 
 use crate::pod::{Labels, PodLabels};
 
@@ -76,25 +76,26 @@ impl Selector {
 
 impl Requirement {
     fn new(requirement: &PolicyRequirement) -> Result<Self, String> {
+        use SelectorOperator::{DoesNotExist, Exists, In, NotIn, Unknown};
         let PolicyRequirement {
             key,
             operator,
             values,
         } = requirement;
-        let is_negated = match (operator.as_str(), values.is_empty()) {
-            ("In", false) | ("Exists", true) => false,
-            ("NotIn", false) | ("DoesNotExist", true) => true,
-            ("In" | "NotIn", true) => {
+        let is_negated = match (requirement.operator(), values.is_empty()) {
+            (In, false) | (Exists, true) => false,
+            (NotIn, false) | (DoesNotExist, true) => true,
+            (In | NotIn, true) => {
                 return Err(format!(
                     "the operator {operator} on label {key:?} needs values"
                 ));
             }
-            ("Exists" | "DoesNotExist", false) => {
+            (Exists | DoesNotExist, false) => {
                 return Err(format!(
                     "the operator {operator} on label {key:?} takes no values"
                 ));
             }
-            _ => {
+            (Unknown, _) => {
                 return Err(format!(
                     "the operator {operator:?} is not In, NotIn, Exists or DoesNotExist"
                 ));

@@ -5,17 +5,8 @@ use crate::command::DeleteVSwitch;
 use crate::ledger::FamilyCounts;
 use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
-use crate::row::Change;
+use crate::row::{Change, Phase};
 use std::collections::BTreeMap;
-
-/// The address states that do not prevent deleting a vSwitch, because no pod or claim has such an
-/// address.
-const FORGETTABLE: [&str; 3] = ["free", "cooling", "excluded"];
-/// The state of addresses that are used by something outside Berth. Before cluster version 4, such
-/// addresses prevented the deletion of their vSwitch.
-const FOREIGN: &str = "foreign";
-/// The state of addresses that are pre-allocated to nodes for their next pods.
-const IDLE: &str = "idle";
 
 pub(super) fn decide(context: &Context, command: &DeleteVSwitch) -> Decided {
     let ledger = context.ledger;
@@ -26,18 +17,20 @@ pub(super) fn decide(context: &Context, command: &DeleteVSwitch) -> Decided {
             name,
         });
     };
-    let is_forgettable = |state: &str| {
-        FORGETTABLE.contains(&state)
-            || state == FOREIGN && !legacy::keeps_vswitch_for_foreign_addresses(ledger)
-    };
     let mut changes = warm::free_warm_addresses(context, row, |_| true);
     let counts = ledger.counts(row.id).unwrap_or_default();
     let idle: u128 = counts.families().map(|(_, family)| family.idle).sum();
     let all_go = idle == changes.len() as u128;
-    let mut used: BTreeMap<&str, u128> = BTreeMap::new();
-    for (state, count) in counts.families().flat_map(|(_, family)| family.states()) {
-        if count > 0 && !is_forgettable(state) && !(state == IDLE && all_go) {
-            *used.entry(state).or_default() += count;
+    let prevents_deletion = |phase| match phase {
+        Phase::Free | Phase::Cooling | Phase::Excluded => false,
+        Phase::Idle => !all_go,
+        Phase::Foreign => legacy::keeps_vswitch_for_foreign_addresses(ledger),
+        _ => true,
+    };
+    let mut used: BTreeMap<Phase, u128> = BTreeMap::new();
+    for (phase, count) in counts.families().flat_map(|(_, family)| family.phases()) {
+        if count > 0 && prevents_deletion(phase) {
+            *used.entry(phase).or_default() += count;
         }
     }
     if !used.is_empty() {
@@ -61,19 +54,21 @@ pub(super) fn decide(context: &Context, command: &DeleteVSwitch) -> Decided {
 
 /// Builds the message that explains why a vSwitch cannot be deleted. It counts the addresses in use
 /// by state, and suggests what to do.
-fn describe_use(name: &str, used: &BTreeMap<&str, u128>) -> String {
+fn describe_use(name: &str, used: &BTreeMap<Phase, u128>) -> String {
     let mut parts = Vec::new();
-    for (&state, &count) in used {
+    let mut by_name = Vec::from_iter(used);
+    by_name.sort_by_key(|(phase, _)| phase.name());
+    for (&phase, &count) in by_name {
         let subject = match count {
             1 => "address is",
             _ => "addresses are",
         };
-        let purpose = FamilyCounts::state_in_words(state);
+        let purpose = FamilyCounts::phase_in_words(phase);
         parts.push(format!("{count} {subject} {purpose}"));
     }
-    let advice = if used.contains_key("bound") {
+    let advice = if used.contains_key(&Phase::Bound) {
         format!("delete those pods first (`berthctl allocation list --vswitch {name}` lists them)")
-    } else if used.contains_key("held") {
+    } else if used.contains_key(&Phase::Held) {
         "delete those claims first (see `berthctl claim list`)".to_owned()
     } else {
         format!("see `berthctl vswitch show {name}`")

@@ -120,36 +120,41 @@ impl FamilyCounts {
         }
     }
 
-    /// Returns the name and count of each state, in life-cycle order. `never_used` is not listed,
-    /// because it is a part of `free`.
-    pub fn states(&self) -> [(&'static str, u128); 11] {
+    /// Returns the count of each phase, in life-cycle order. [`Phase::NeverUsed`] is not listed,
+    /// because it is a part of [`Phase::Free`].
+    pub(crate) fn phases(&self) -> [(Phase, u128); 11] {
         [
-            ("free", self.free),
-            ("reserved", self.reserved),
-            ("idle", self.idle),
-            ("bound", self.bound),
-            ("cooling", self.cooling),
-            ("releasing", self.releasing),
-            ("held", self.held),
-            ("disputed", self.disputed),
-            ("quarantined", self.quarantined),
-            ("foreign", self.foreign),
-            ("excluded", self.excluded),
+            (Phase::Free, self.free),
+            (Phase::Reserved, self.reserved),
+            (Phase::Idle, self.idle),
+            (Phase::Bound, self.bound),
+            (Phase::Cooling, self.cooling),
+            (Phase::Releasing, self.releasing),
+            (Phase::Held, self.held),
+            (Phase::Disputed, self.disputed),
+            (Phase::Quarantined, self.quarantined),
+            (Phase::Foreign, self.foreign),
+            (Phase::Excluded, self.excluded),
         ]
     }
 
-    /// Converts a state name from [`Self::states`] into a phrase that can follow "3 addresses are".
-    pub(crate) fn state_in_words(state: &str) -> &str {
-        match state {
-            "reserved" => "being added to ENIs",
-            "idle" => "kept warm on nodes",
-            "bound" => "assigned to pods",
-            "releasing" => "being removed from ENIs",
-            "held" => "held by claims",
-            "disputed" => "disputed after a restore",
-            "quarantined" => "quarantined after a restore",
-            "foreign" => "used outside Berth",
-            other => other,
+    /// Returns the name and count of each state, for metrics and messages.
+    pub fn states(&self) -> [(&'static str, u128); 11] {
+        self.phases().map(|(phase, count)| (phase.name(), count))
+    }
+
+    /// Returns a phrase for the phase that can follow "3 addresses are".
+    pub(crate) fn phase_in_words(phase: Phase) -> &'static str {
+        match phase {
+            Phase::Reserved => "being added to ENIs",
+            Phase::Idle => "kept warm on nodes",
+            Phase::Bound => "assigned to pods",
+            Phase::Releasing => "being removed from ENIs",
+            Phase::Held => "held by claims",
+            Phase::Disputed => "disputed after a restore",
+            Phase::Quarantined => "quarantined after a restore",
+            Phase::Foreign => "used outside Berth",
+            other => other.name(),
         }
     }
 
@@ -159,10 +164,10 @@ impl FamilyCounts {
             Family::V6 => "IPv6",
         };
         let mut parts: Vec<String> = Vec::new();
-        for (state, count) in self.states() {
+        for (phase, count) in self.phases() {
             if count > 0 {
                 let verb = if count == 1 { "is" } else { "are" };
-                parts.push(format!("{count} {verb} {}", Self::state_in_words(state)));
+                parts.push(format!("{count} {verb} {}", Self::phase_in_words(phase)));
             }
         }
         let last = parts.pop().unwrap_or_default();

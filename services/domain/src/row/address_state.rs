@@ -110,6 +110,19 @@ stored! {
 }
 
 impl AddressState {
+    /// Returns the node that has the address, is getting it, or has just released it. Returns
+    /// `None` for a claim's unused address, even if it is on a node's ENI.
+    pub fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::Reserved { node, .. }
+            | Self::Idle { node, .. }
+            | Self::Lent { node, .. }
+            | Self::Bound { node, .. } => Some(*node),
+            Self::Cooling { node, .. } | Self::Releasing { node, .. } => *node,
+            _ => None,
+        }
+    }
+
     /// Returns the node and ENI that carry the address, or `None` if it is on no ENI.
     ///
     /// Also returns `None` while a pod or a cloud job has the address. In that case, the ENI is

@@ -123,7 +123,7 @@ impl Names {
         for change in &group.changes {
             match change {
                 Change::Address { before, after, .. } => {
-                    ids.extend(before.iter().chain(after).filter_map(node_of));
+                    ids.extend(before.iter().chain(after).filter_map(AddressState::node));
                 }
                 Change::Allocation { before, after, .. } => {
                     ids.extend(before.iter().chain(after).map(|row| row.node));
@@ -157,17 +157,6 @@ impl Names {
             }
         }
         ids
-    }
-}
-
-fn node_of(state: &AddressState) -> Option<NodeId> {
-    match state {
-        AddressState::Reserved { node, .. }
-        | AddressState::Idle { node, .. }
-        | AddressState::Lent { node, .. }
-        | AddressState::Bound { node, .. } => Some(*node),
-        AddressState::Cooling { node, .. } | AddressState::Releasing { node, .. } => *node,
-        _ => None,
     }
 }
 

@@ -21,6 +21,7 @@ use berth_domain::row::{
     AddressState, Allocation, Change, Claim, ClaimTemplate, Earmark, NO_NODE, Phase,
 };
 use berth_domain::version::V6;
+use berth_domain::workload::WorkloadKind;
 use berthd_facts::Lookup;
 use berthd_facts::annotations::{self, CLAIM_ANNOTATION};
 use berthd_replica::failure::Failure;
@@ -320,7 +321,9 @@ impl AdmissionGate {
         let pod = &request.pod;
         let is_same_namespace = *cluster == last.key.cluster && pod.namespace == last.pod.namespace;
         let is_replaced = || match self.reads.pod_facts(cluster, &pod.namespace, &pod.name) {
-            Lookup::Known(fact, _) if fact.owner.starts_with("Deployment/") => {
+            Lookup::Known(fact, _)
+                if WorkloadKind::of(&fact.owner) == Some(WorkloadKind::Deployment) =>
+            {
                 WorkloadName::new(&fact.owner)
                     .is_ok_and(|owner| may_belong_to(&owner, &last.pod.name))
             }

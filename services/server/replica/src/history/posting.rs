@@ -93,7 +93,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                     [before, after]
                         .into_iter()
                         .flatten()
-                        .filter_map(node_of)
+                        .filter_map(AddressState::node)
                         .map(node),
                 );
             }
@@ -318,17 +318,6 @@ pub(super) fn node_name(name: &NodeName) -> Vec<u8> {
 fn claim_keys(row: &Claim) -> impl Iterator<Item = Vec<u8>> {
     let own = row.name.pod().map(|name| pod(&row.name.namespace, name));
     std::iter::once(claim(&row.name)).chain(own)
-}
-
-fn node_of(state: &AddressState) -> Option<NodeId> {
-    match state {
-        AddressState::Reserved { node, .. }
-        | AddressState::Idle { node, .. }
-        | AddressState::Lent { node, .. }
-        | AddressState::Bound { node, .. } => Some(*node),
-        AddressState::Cooling { node, .. } | AddressState::Releasing { node, .. } => *node,
-        _ => None,
-    }
 }
 
 fn eni_of(state: &AddressState) -> Option<&EniId> {

@@ -5,6 +5,7 @@
 //! therefore still be filtered.
 
 use super::vswitch_log::reserved_only_in;
+use berth_conventions::change_reason;
 use berth_domain::address::{AddressRange, number};
 use berth_domain::command::NAMES;
 use berth_domain::event::EventGroup;
@@ -64,7 +65,7 @@ pub(super) fn of_group(group: &EventGroup) -> Vec<Vec<u8>> {
 /// USER", then USER is returned too. Without TLS, every caller is named "local", so only USER
 /// identifies the person.
 pub fn caller_names(group: &EventGroup) -> impl Iterator<Item = &str> {
-    let user = group.reason.as_str().strip_prefix("berthctl by ");
+    let user = change_reason::user_of(group.reason.as_str());
     group.principal.as_str().splitn(2, '/').chain(user)
 }
 
