@@ -20,6 +20,7 @@ mod entry;
 mod identity;
 mod import;
 mod job;
+mod kind;
 mod lend;
 mod merge_copy;
 mod next_address;
@@ -46,6 +47,7 @@ pub use entry::{Entry, FactsVersion, Header, Proposal, decode_entry, encode_entr
 pub use identity::{SetNodeCertificate, SetRevoked};
 pub use import::{DescribeClaim, Import, ImportStep};
 pub use job::{AdvanceJob, BeginJob, NoteForeign, Plan, Report};
+pub use kind::CommandKind;
 pub use lend::{BindLent, Lend};
 pub use merge_copy::MergeCopy;
 pub use next_address::{AwaitAddress, SetNextAddress, TakeNextAddress};
@@ -602,83 +604,6 @@ stored! {
     }
 }
 
-/// All names that [`Command::name`] can return.
-pub const NAMES: &[&str] = &[
-    "create-vswitch",
-    "delete-vswitch",
-    "register-node",
-    "remove-node",
-    "create-claim",
-    "delete-claim",
-    "stock",
-    "reclaim",
-    "bind",
-    "release",
-    "expire",
-    "register-member",
-    "remove-member",
-    "set-cluster-version",
-    "repair",
-    "rehearse",
-    "recover",
-    "confirm-node",
-    "merge-copy",
-    "begin-job",
-    "advance-job",
-    "note-foreign",
-    "note-cloud",
-    "set-node-pool",
-    "delete-node-pool",
-    "set-vswitch",
-    "set-pod-networking",
-    "delete-pod-networking",
-    "open-session",
-    "expire-session",
-    "set-claim-template",
-    "delete-claim-template",
-    "extend-claim",
-    "transfer-claim",
-    "move-claim",
-    "set-next-address",
-    "await-address",
-    "lend",
-    "bind-all",
-    "import",
-    "describe-claim",
-    "note-vswitch",
-    "set-quota",
-    "set-fence",
-    "set-node-endpoint",
-    "set-node-identity",
-    "set-node-uid",
-    "refuse-boot",
-    "note-boot",
-    "forget",
-    "note-clock-step",
-    "set-egress",
-    "set-node-groups",
-    "set-revoked",
-    "set-node-certificate",
-    "note-claim",
-    "note-owners",
-    "switch-sandbox",
-    "withhold",
-    "adopt-eni",
-    "recover-eni",
-    "set-bgp-peer",
-    "delete-bgp-peer",
-    "acknowledge",
-    "unacknowledge",
-    "set-reporter",
-    "delete-reporter",
-];
-
-/// Converts a command name that was read from storage into its static string. Returns `None` for an
-/// unknown name.
-pub fn intern_name(name: &str) -> Option<&'static str> {
-    NAMES.iter().copied().find(|known| *known == name)
-}
-
 // === impl Command ===
 
 impl Command {
@@ -690,82 +615,6 @@ impl Command {
         let mut digest = [0; 16];
         digest.copy_from_slice(&blake3::hash(&bytes).as_bytes()[..16]);
         digest
-    }
-
-    /// Returns the command's name as it appears in the history.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::CreateVSwitch(_) => "create-vswitch",
-            Self::DeleteVSwitch(_) => "delete-vswitch",
-            Self::RegisterNode(_) => "register-node",
-            Self::RemoveNode(_) => "remove-node",
-            Self::CreateClaim(_) | Self::CreateClaimForAdd(_) | Self::CreateProvisionalClaim(_) => {
-                "create-claim"
-            }
-            Self::DeleteClaim(_) => "delete-claim",
-            Self::Stock(_) => "stock",
-            Self::Reclaim(_) => "reclaim",
-            Self::Bind(_) | Self::BindLent(_) | Self::Adopt(_) => "bind",
-            Self::Release(_) => "release",
-            Self::Expire(_) => "expire",
-            Self::RegisterMember(_) => "register-member",
-            Self::RemoveMember(_) => "remove-member",
-            Self::SetClusterVersion(_) => "set-cluster-version",
-            Self::Repair(_) => "repair",
-            Self::Rehearse(_) => "rehearse",
-            Self::Recover(_) => "recover",
-            Self::ConfirmNode(_) => "confirm-node",
-            Self::MergeCopy(_) => "merge-copy",
-            Self::BeginJob(_) => "begin-job",
-            Self::AdvanceJob(_) => "advance-job",
-            Self::NoteCloud(_) => "note-cloud",
-            Self::NoteForeign(_) => "note-foreign",
-            Self::Withhold(_) => "withhold",
-            Self::AdoptEni(_) => "adopt-eni",
-            Self::RecoverEni(_) => "recover-eni",
-            Self::SetNodePool(_) => "set-node-pool",
-            Self::DeleteNodePool(_) => "delete-node-pool",
-            Self::SetVSwitch(_) => "set-vswitch",
-            Self::NoteVSwitch(_) => "note-vswitch",
-            Self::SetQuota(_) => "set-quota",
-            Self::SetPodNetworking(_) => "set-pod-networking",
-            Self::DeletePodNetworking(_) => "delete-pod-networking",
-            Self::OpenSession(_) => "open-session",
-            Self::ExpireSession(_) => "expire-session",
-            Self::SetFence(_) => "set-fence",
-            Self::SetNodeEndpoint(_) => "set-node-endpoint",
-            Self::SetNodeGroups(_) => "set-node-groups",
-            Self::SetNodeIdentity(_) => "set-node-identity",
-            Self::RefuseBoot(_) => "refuse-boot",
-            Self::NoteBoot(_) => "note-boot",
-            Self::Forget(_) => "forget",
-            Self::NoteClockStep(_) => "note-clock-step",
-            Self::SetEgress(_) => "set-egress",
-            Self::SetNodeUid(_) => "set-node-uid",
-            Self::SetRevoked(_) => "set-revoked",
-            Self::SetNodeCertificate(_) => "set-node-certificate",
-            Self::SetClaimTemplate(_) => "set-claim-template",
-            Self::DeleteClaimTemplate(_) => "delete-claim-template",
-            Self::ExtendClaim(_) => "extend-claim",
-            Self::TransferClaim(_) => "transfer-claim",
-            Self::MoveClaim(_) | Self::TakeNextAddress(_) => "move-claim",
-            Self::SetNextAddress(_) => "set-next-address",
-            Self::AwaitAddress(_) => "await-address",
-            Self::NoteClaim(_) => "note-claim",
-            Self::NoteOwners(_) => "note-owners",
-            Self::SwitchSandbox(_) => "switch-sandbox",
-            Self::Lend(_) => "lend",
-            Self::Acknowledge(_) => "acknowledge",
-            Self::Unacknowledge(_) => "unacknowledge",
-            Self::SetReporter(_) => "set-reporter",
-            Self::DeleteReporter(_) => "delete-reporter",
-            Self::SetBgpPeer(_) => "set-bgp-peer",
-            Self::DeleteBgpPeer(_) => "delete-bgp-peer",
-            // No event has this name, because each interface is recorded as a separate "bind".
-            Self::BindAll(_) => "bind-all",
-            Self::Import(_) => "import",
-            Self::DescribeClaim(_) => "describe-claim",
-        }
     }
 
     /// If this is an ADD whose addresses the leader chose or approved, returns its `Bind`. If the

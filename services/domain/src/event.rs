@@ -7,6 +7,7 @@ mod trim;
 pub(crate) use canonical::Writer;
 pub(crate) use trim::trim;
 
+use crate::command::CommandKind;
 use crate::id::*;
 use crate::row::Change;
 use crate::stored::{self, stored};
@@ -33,8 +34,8 @@ stored! {
         /// The caller's ID for the request, or empty if it had none.
         pub request_id: RequestId = 5,
         pub trace_id: Option<[u8; 16]> = 6,
-        /// The command's name, such as "bind".
-        pub cause: &'static str = 7,
+        /// The kind of the command.
+        pub cause: CommandKind = 7,
         /// The reason that the caller gave.
         pub reason: Reason = 8,
         /// The changed rows with their old and new values, in the order in which they were

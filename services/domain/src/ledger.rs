@@ -300,7 +300,7 @@ impl Ledger {
             principal: proposal.principal,
             request_id: proposal.request_id,
             trace_id: proposal.trace_id,
-            cause: proposal.command.name(),
+            cause: proposal.command.kind(),
             reason: proposal.reason,
             changes,
             chain: Chain::default(),

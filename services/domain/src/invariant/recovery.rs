@@ -1,6 +1,7 @@
 //! The invariant that protects running pods' addresses after a restore (A2).
 
 use super::{Violation, violation};
+use crate::command::CommandKind;
 use crate::event::EventGroup;
 use crate::ledger::Ledger;
 use crate::row::{Change, Phase};
@@ -45,7 +46,12 @@ pub fn nothing_assigned_during_recovery(
     before: &Ledger,
     group: &EventGroup,
 ) -> Result<(), Violation> {
-    if !before.is_recovering() || matches!(group.cause, "confirm-node" | "recover" | "merge-copy") {
+    if !before.is_recovering()
+        || matches!(
+            group.cause,
+            CommandKind::ConfirmNode | CommandKind::Recover | CommandKind::MergeCopy
+        )
+    {
         return Ok(());
     }
     for change in &group.changes {

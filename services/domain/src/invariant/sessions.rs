@@ -1,6 +1,7 @@
 //! The invariant about reboots, and about what an expired session proves (A10).
 
 use super::{Violation, violation};
+use crate::command::CommandKind;
 use crate::event::EventGroup;
 use crate::ledger::Ledger;
 use crate::row::{Allocation, Change, ClaimState};
@@ -44,7 +45,7 @@ pub(super) fn none_from_ended_boots(ledger: &Ledger) -> Result<(), Violation> {
 pub fn handover_has_proof(before: &Ledger, group: &EventGroup) -> Result<(), Violation> {
     let is_use =
         |change: &Change| matches!(change, Change::Address { .. } | Change::Allocation { .. });
-    if group.cause == "expire-session" && group.changes.iter().any(is_use) {
+    if group.cause == CommandKind::ExpireSession && group.changes.iter().any(is_use) {
         return violation(
             "A10",
             "the expiry of a node's session changed an address or allocation, which it must never do",
@@ -73,7 +74,7 @@ pub fn handover_has_proof(before: &Ledger, group: &EventGroup) -> Result<(), Vio
             .zip(before.vswitch(was.vswitch))
             .is_some_and(|(session, vswitch)| session.proves_fenced(*generation, was.id, vswitch));
         let has_migrated = was.standby() == Some(key);
-        if node != now && !silenced && !has_migrated && group.cause != "confirm-node" {
+        if node != now && !silenced && !has_migrated && group.cause != CommandKind::ConfirmNode {
             let what = format!(
                 "claim {} moved from node {node} to node {now} without proof that the old pod is gone",
                 was.name

@@ -3,7 +3,7 @@
 use super::*;
 use crate::address::number;
 use crate::apply::testing::*;
-use crate::command::{Command, Header, Release};
+use crate::command::{Command, CommandKind, Header, Release};
 use crate::event::Chain;
 use crate::id::*;
 use crate::ledger::addresses::CompactState;
@@ -543,7 +543,7 @@ fn a10() {
         }];
         assert_eq!(handover_has_proof(&before, &group).is_err(), is_broken);
     }
-    group.cause = "expire-session";
+    group.cause = CommandKind::ExpireSession;
     group.changes = vec![address(&world, "10.0.0.5", None)];
     assert_eq!(
         handover_has_proof(&before, &group).expect_err("freed").id,

@@ -2,7 +2,7 @@
 //! of a DEL (A6 and A7), and the delay before an address is reused (A11).
 
 use super::{Violation, violation};
-use crate::command::{Header, Proposal, Release};
+use crate::command::{CommandKind, Header, Proposal, Release};
 use crate::event::EventGroup;
 use crate::id::NodeId;
 use crate::ledger::Ledger;
@@ -56,7 +56,7 @@ pub fn steps_allowed(group: &EventGroup) -> Result<(), Violation> {
     Ok(())
 }
 
-fn claim_step_allowed(change: &Change, cause: &str) -> Result<(), Violation> {
+fn claim_step_allowed(change: &Change, cause: CommandKind) -> Result<(), Violation> {
     let Change::Claim { id, before, after } = change else {
         return Ok(());
     };
@@ -87,13 +87,13 @@ pub fn cooling_period_respected(group: &EventGroup) -> Result<(), Violation> {
             // because it gets a new waiting period after that.
             && !matches!(Phase::of(after.as_ref()), Phase::Cooling | Phase::Releasing)
             // A node's report after a recovery may show that a pod already had the address.
-            && group.cause != "confirm-node"
+            && group.cause != CommandKind::ConfirmNode
             // The operator's copy may show that a claim already had the address.
-            && group.cause != "merge-copy"
+            && group.cause != CommandKind::MergeCopy
             // The pod that had the address may request it again once its old interface is gone.
-            && group.cause != "reclaim"
+            && group.cause != CommandKind::Reclaim
             // Withholding the address does not give it to any pod.
-            && group.cause != "withhold"
+            && group.cause != CommandKind::Withhold
             && group.ledger_time_ms < *until_ms
         {
             let now_ms = group.ledger_time_ms;

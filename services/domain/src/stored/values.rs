@@ -3,7 +3,7 @@
 use super::{Error, Field, Input, Message, Output, Raw, Value};
 use crate::address::{AddressRange, Family, NetworkKind, Subnet};
 use crate::capacity::NodeMode;
-use crate::command::{Vote, Word, intern_name};
+use crate::command::{CommandKind, Vote, Word};
 use crate::event::{Chain, Writer};
 use crate::id::EthernetAddress;
 use crate::row::{
@@ -183,20 +183,19 @@ impl<const N: usize> Value for [u8; N] {
     }
 }
 
-/// Stores the name of a command. Decoding must return a static string, so it accepts only the names
-/// of known commands.
-impl Value for &'static str {
+/// Stores and hashes a kind by its name.
+impl Value for CommandKind {
     fn write_value(&self, to: &mut Output) {
-        to.bytes(self.as_bytes());
+        to.bytes(self.as_str().as_bytes());
     }
 
     fn read_value(raw: Raw<'_>) -> Result<Self, Error> {
         let name = raw.text()?;
-        intern_name(name).ok_or_else(|| Error::Cause(name.to_owned()))
+        Self::named(name).ok_or_else(|| Error::Cause(name.to_owned()))
     }
 
     fn hash_value(&self, to: &mut Writer<'_>) {
-        to.text(self.as_bytes());
+        to.text(self.as_str().as_bytes());
     }
 
     fn left_out() -> Result<Self, Error> {

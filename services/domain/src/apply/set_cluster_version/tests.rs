@@ -1,7 +1,9 @@
 //! The version only rises, and what needs a higher one waits for it.
 
 use crate::apply::testing::*;
-use crate::command::{BindClaim, Command, CreateClaim, Header, Repair, SetClusterVersion};
+use crate::command::{
+    BindClaim, Command, CommandKind, CreateClaim, Header, Repair, SetClusterVersion,
+};
 use crate::event::{Chain, EventGroup};
 use crate::id::{ClaimId, ClusterId, PodName, Revision, VSwitchId};
 use crate::outcome::{Outcome, Refusal};
@@ -66,7 +68,7 @@ fn the_history_has_it() {
     let mut world = World::at(V1);
     world.raise(V2);
     let last: &EventGroup = world.groups.last().expect("its group");
-    assert_eq!(last.cause, "set-cluster-version");
+    assert_eq!(last.cause, CommandKind::SetClusterVersion);
     let start = Ledger::new(world.ledger.cluster().clone());
     invariant::replays(&start, &world.groups, &world.ledger).expect("the same ledger");
 }

@@ -121,13 +121,7 @@ fn claims_have_a_limit_of_their_own() {
     world.done(claim(&world, "pod-c1", "10.0.0.10"));
     assert_eq!(used(&world.ledger), (2, 2));
     world.done(quota(None, None));
-    assert!(
-        world
-            .groups
-            .iter()
-            .all(|group| intern_name(group.cause).is_some()),
-        "the history can be read"
-    );
+
     assert_eq!(world.ledger.quotas().count(), 0);
 }
 

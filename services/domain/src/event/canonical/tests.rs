@@ -1,4 +1,5 @@
 use crate::apply::testing::*;
+use crate::command::CommandKind;
 use crate::event::{Chain, EventGroup, Writer, next_chain_hash};
 use crate::id::*;
 use crate::row::*;
@@ -17,7 +18,7 @@ fn group(changes: Vec<Change>) -> EventGroup {
         principal: name("node/worker-1", Principal::new),
         request_id: name("", RequestId::new),
         trace_id: Some([9; 16]),
-        cause: "bind",
+        cause: CommandKind::Bind,
         reason: name("", Reason::new),
         changes,
         chain: Chain::default(),

@@ -1,6 +1,7 @@
 //! The table of allowed transitions between claim states, with the commands that may cause each.
 //! OVERVIEW.md summarizes it.
 
+use crate::command::CommandKind;
 use crate::row::{Claim, ClaimState};
 
 /// The state of a claim without its details.
@@ -14,61 +15,57 @@ pub enum ClaimPhase {
     Bound,
 }
 
-/// All allowed transitions between claim states, as (from, to, the names of the commands that may
+/// All allowed transitions between claim states, as (from, to, the kinds of commands that may
 /// cause it). Any other transition is a bug.
-pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
+pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[CommandKind])] = {
     use ClaimPhase::*;
+    use CommandKind::*;
     &[
         (
             Gone,
             Held,
-            &[
-                "create-claim",
-                "set-claim-template",
-                "confirm-node",
-                "merge-copy",
-            ],
+            &[CreateClaim, SetClaimTemplate, ConfirmNode, MergeCopy],
         ),
         (
             Gone,
             Bound,
-            &["bind", "create-claim", "set-claim-template", "merge-copy"],
+            &[Bind, CreateClaim, SetClaimTemplate, MergeCopy],
         ),
-        (Held, Bound, &["bind", "confirm-node"]),
+        (Held, Bound, &[Bind, ConfirmNode]),
         (
             Bound,
             Held,
             &[
-                "release",
-                "bind",
-                "begin-job",
-                "open-session",
-                "remove-node",
-                "confirm-node",
-                "transfer-claim",
-                "repair",
+                Release,
+                Bind,
+                BeginJob,
+                OpenSession,
+                RemoveNode,
+                ConfirmNode,
+                TransferClaim,
+                Repair,
             ],
         ),
         (
             Bound,
             Bound,
             &[
-                "bind",
-                "confirm-node",
-                "describe-claim",
-                "extend-claim",
-                "note-claim",
-                "set-next-address",
-                "set-claim-template",
-                "set-cluster-version",
+                Bind,
+                ConfirmNode,
+                DescribeClaim,
+                ExtendClaim,
+                NoteClaim,
+                SetNextAddress,
+                SetClaimTemplate,
+                SetClusterVersion,
                 // These commands occur in a live migration, when the guest moves or one of its two
                 // sandboxes ends.
-                "switch-sandbox",
-                "release",
-                "open-session",
-                "remove-node",
-                "repair",
-                "merge-copy",
+                SwitchSandbox,
+                Release,
+                OpenSession,
+                RemoveNode,
+                Repair,
+                MergeCopy,
             ],
         ),
         // A claim without a pod can get a new expiry time, name, address or policy. Its row changes
@@ -79,54 +76,50 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
             Held,
             Held,
             &[
-                "create-claim",
-                "describe-claim",
-                "extend-claim",
-                "note-claim",
-                "transfer-claim",
-                "move-claim",
-                "set-next-address",
-                "set-claim-template",
-                "advance-job",
-                "recover-eni",
-                "set-egress",
-                "delete-claim",
-                "release",
-                "open-session",
-                "remove-node",
-                "confirm-node",
-                "set-cluster-version",
-                "merge-copy",
+                CreateClaim,
+                DescribeClaim,
+                ExtendClaim,
+                NoteClaim,
+                TransferClaim,
+                MoveClaim,
+                SetNextAddress,
+                SetClaimTemplate,
+                AdvanceJob,
+                RecoverEni,
+                SetEgress,
+                DeleteClaim,
+                Release,
+                OpenSession,
+                RemoveNode,
+                ConfirmNode,
+                SetClusterVersion,
+                MergeCopy,
             ],
         ),
         (
             Held,
             Gone,
             &[
-                "expire",
-                "delete-claim",
-                "set-egress",
-                "note-claim",
-                "set-claim-template",
-                "delete-claim-template",
-                "confirm-node",
-                "repair",
-                "merge-copy",
+                Expire,
+                DeleteClaim,
+                SetEgress,
+                NoteClaim,
+                SetClaimTemplate,
+                DeleteClaimTemplate,
+                ConfirmNode,
+                Repair,
+                MergeCopy,
             ],
         ),
-        (
-            Bound,
-            Gone,
-            &["release", "delete-claim", "note-claim", "merge-copy"],
-        ),
+        (Bound, Gone, &[Release, DeleteClaim, NoteClaim, MergeCopy]),
     ]
 };
 
-/// Returns true if the named command is allowed to change a claim between these two states.
+/// Returns true if this kind of command is allowed to change a claim between these two states.
 pub fn is_claim_transition_allowed(
     before: Option<&Claim>,
     after: Option<&Claim>,
-    command: &str,
+    command: CommandKind,
 ) -> bool {
     let step = (ClaimPhase::of(before), ClaimPhase::of(after));
     { CLAIM_TRANSITIONS.iter() }.any(|(from, to, by)| (*from, *to) == step && by.contains(&command))

@@ -37,7 +37,8 @@ fn the_table() {
 /// Promise: the whole table of a claim's states, as committed in `claims.txt`; no step is in it twice.
 #[test]
 fn the_table_of_claims() {
-    let row = |(from, to, by): &(ClaimPhase, ClaimPhase, &[&str])| {
+    let row = |(from, to, by): &(ClaimPhase, ClaimPhase, &[crate::command::CommandKind])| {
+        let by = Vec::from_iter(by.iter().map(|kind| kind.as_str()));
         format!("{} -> {}: {}\n", from.name(), to.name(), by.join(", "))
     };
     let table: String = CLAIM_TRANSITIONS.iter().map(row).collect();

@@ -7,6 +7,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{AttachmentKey, ClaimId, NodeId, NodePoolId, VSwitchId};
 use berth_domain::row::{
@@ -50,7 +51,7 @@ pub(crate) fn group(group: &EventGroup, names: &Names) -> v1::EventGroup {
         principal: group.principal.to_string(),
         request_id: group.request_id.to_string(),
         trace_id: group.trace_id.map(|id| hex(&id)).unwrap_or_default(),
-        cause: group.cause.into(),
+        cause: group.cause.to_string(),
         reason: group.reason.to_string(),
         changes: group
             .changes
@@ -599,7 +600,9 @@ impl Writer<'_> {
         let node = self.node_name(row.node);
         let role = if row.is_standby { ", standby" } else { "" };
         let owners = match &row.owners {
-            Some(owners) if self.group.cause == "note-owners" => format!(", owned by {owners}"),
+            Some(owners) if self.group.cause == CommandKind::NoteOwners => {
+                format!(", owned by {owners}")
+            }
             _ => String::new(),
         };
         format!(

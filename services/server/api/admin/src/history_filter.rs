@@ -2,6 +2,7 @@
 
 use super::history_holders::Holders;
 use super::view::is_same_namespace;
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{Namespace, VSwitchId, VSwitchName};
 use berth_domain::row::Change;
@@ -19,20 +20,20 @@ const TEXT_BYTES_MAX: usize = 512;
 
 /// The commands that servers and agents constantly issue on their own. Their events count as
 /// bookkeeping, which a query can hide.
-const ROUTINE: [&str; 13] = [
-    "advance-job",
-    "begin-job",
-    "expire",
-    "forget",
-    "lend",
-    "note-boot",
-    "open-session",
-    "reclaim",
-    "rehearse",
-    "set-node-certificate",
-    "set-node-endpoint",
-    "set-node-uid",
-    "stock",
+const ROUTINE: [CommandKind; 13] = [
+    CommandKind::AdvanceJob,
+    CommandKind::BeginJob,
+    CommandKind::Expire,
+    CommandKind::Forget,
+    CommandKind::Lend,
+    CommandKind::NoteBoot,
+    CommandKind::OpenSession,
+    CommandKind::Reclaim,
+    CommandKind::Rehearse,
+    CommandKind::SetNodeCertificate,
+    CommandKind::SetNodeEndpoint,
+    CommandKind::SetNodeUid,
+    CommandKind::Stock,
 ];
 
 /// Returns true if an event is routine bookkeeping: it was not caused by a person, and no pod or
@@ -49,7 +50,7 @@ pub(super) fn is_bookkeeping(group: &EventGroup) -> bool {
             before: Some(before),
             after: Some(after),
             ..
-        } if group.cause == "set-fence" => before.fences.binds == after.fences.binds,
+        } if group.cause == CommandKind::SetFence => before.fences.binds == after.fences.binds,
         _ => is_routine,
     })
 }

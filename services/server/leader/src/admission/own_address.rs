@@ -14,6 +14,7 @@ use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, Family};
 use berth_domain::apply::{ADDRESSES_MAX, SETTLE_MS, settled_at_ms};
 use berth_domain::choose::addresses_in_ranges;
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimIdentity, ClaimName, Revision, WorkloadName};
 use berth_domain::lending::may_belong_to;
@@ -249,7 +250,7 @@ impl AdmissionGate {
             matches!(change, Change::Address { after: Some(AddressState::Cooling { until_ms, eni: Some(_), .. }), .. }
                 if *until_ms <= end.ledger_time_ms + SETTLE_MS)
         });
-        let is_overridden = sandbox.is_some() && end.cause == "delete-claim";
+        let is_overridden = sandbox.is_some() && end.cause == CommandKind::DeleteClaim;
         let is_unconfirmed = claim
             .as_ref()
             .is_some_and(|row| self.sessions.unconfirmed_release(row.generation).is_some());

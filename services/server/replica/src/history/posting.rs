@@ -3,6 +3,7 @@
 use super::holdings::{is_misleading, workload_stems};
 use super::reader::Subject;
 use super::tags;
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{
     ClaimName, EniId, Namespace, NodeId, NodeName, Owners, PodName, VSwitchId, VSwitchName,
@@ -75,7 +76,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
         // Do not index the cleanup of a free address's row. The address stays free, so its history
         // should not show this event.
         if let Change::Address { after: None, .. } = change
-            && group.cause == "forget"
+            && group.cause == CommandKind::Forget
         {
             continue;
         }
@@ -203,7 +204,9 @@ pub(super) fn mentions(group: &EventGroup) -> Vec<IpAddr> {
             Change::Allocation { before, after, .. } if before.is_none() || after.is_none() => {
                 addresses.extend(before.iter().chain(after).flat_map(|row| &row.addresses));
             }
-            Change::Earmark { address, .. } if group.cause != "forget" => addresses.push(*address),
+            Change::Earmark { address, .. } if group.cause != CommandKind::Forget => {
+                addresses.push(*address)
+            }
             _ => {}
         }
     }
@@ -224,7 +227,7 @@ pub(super) fn mention(at: IpAddr) -> Vec<u8> {
 }
 
 pub(super) fn is_clock_step(group: &EventGroup) -> bool {
-    group.cause == "note-clock-step"
+    group.cause == CommandKind::NoteClockStep
 }
 
 /// Adds the index keys for the vSwitch, the namespace and the workload that a change concerns.

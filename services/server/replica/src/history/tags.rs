@@ -7,7 +7,7 @@
 use super::vswitch_log::reserved_only_in;
 use berth_conventions::change_reason;
 use berth_domain::address::{AddressRange, number};
-use berth_domain::command::NAMES;
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::row::Change;
 use berth_store::history::KEY_BYTES_MAX;
@@ -77,8 +77,9 @@ pub fn for_caller(text: &str) -> Vec<Vec<u8>> {
 
 /// Returns the tags to look up for the commands whose names pass `is_wanted`.
 pub fn for_causes(is_wanted: impl Fn(&str) -> bool) -> Vec<Vec<u8>> {
-    let names = NAMES.iter().copied().filter(|name| is_wanted(name));
-    names.map(cause).collect()
+    let kinds = CommandKind::ALL.iter().copied();
+    let wanted = kinds.filter(|kind| is_wanted(kind.as_str()));
+    wanted.map(cause).collect()
 }
 
 /// Returns the tags to look up for these addresses, or `None` if that needs too many lookups.
@@ -113,8 +114,8 @@ pub fn cluster(name: &str) -> Vec<u8> {
     tag(b'k', name.as_bytes())
 }
 
-fn cause(name: &str) -> Vec<u8> {
-    tag(b'c', name.as_bytes())
+fn cause(kind: CommandKind) -> Vec<u8> {
+    tag(b'c', kind.as_str().as_bytes())
 }
 
 fn caller(name: &str) -> Vec<u8> {

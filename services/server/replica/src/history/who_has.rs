@@ -2,6 +2,7 @@
 //! before that moment.
 
 use berth_domain::address::contains_address;
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{Revision, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Change};
@@ -72,7 +73,7 @@ impl WhoHas {
         if !matches!(answer.state, Some(AddressState::Bound { .. })) {
             answer.allocation = None;
         }
-        if group.cause == "withhold" {
+        if group.cause == CommandKind::Withhold {
             answer.withheld_reason = group.reason.to_string();
         }
         answer
