@@ -3,6 +3,7 @@
 use super::{Network, Oracle, Standing, broken};
 use crate::fleet::{Fleet, Sandbox};
 use crate::world::Violation;
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{AddressState, Allocation, VSwitch};
@@ -10,13 +11,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// A node's word, by which what lives on it gets its bind back.
-pub(super) const ADOPTS: &str = "confirm-node";
+pub(super) const ADOPTS: CommandKind = CommandKind::ConfirmNode;
 
 /// What an agent gave to a pod by itself; how the reason begins.
 const GIVEN: &str = "given by the node's agent";
 
 /// A job that takes a claim's address from its holder.
-const TAKES_OVER: &str = "begin-job";
+const TAKES_OVER: CommandKind = CommandKind::BeginJob;
 
 // === impl Oracle ===
 

@@ -2,7 +2,7 @@
 
 use super::{Oracle, rule};
 use crate::world::Violation;
-use berth_domain::command::{Command, Proposal};
+use berth_domain::command::{Command, CommandKind, Proposal};
 use berth_domain::event::EventGroup;
 use berth_domain::invariant;
 use berthd_replica::codec::Entry;
@@ -25,9 +25,9 @@ impl Oracle {
             if entry.proposals.iter().filter(same).count() > 1 {
                 continue;
             }
-            let own = groups
-                .iter()
-                .filter(|group| group.trace_id == proposal.trace_id && group.cause == "release");
+            let own = groups.iter().filter(|group| {
+                group.trace_id == proposal.trace_id && group.cause == CommandKind::Release
+            });
             for group in own {
                 invariant::del_released_only_its_target(release, group).map_err(rule)?;
             }

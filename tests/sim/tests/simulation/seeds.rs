@@ -1,7 +1,7 @@
 //! The simulation itself: it repeats itself, it holds, and it does something.
 
 use crate::judge::{GROUND, seed_holds, seeds};
-use berth_domain::command::NAMES;
+use berth_domain::command::CommandKind;
 use berth_domain::planted::Planted;
 use berth_raft::options::Mutant;
 use berth_sim::plan::Plan;
@@ -65,7 +65,7 @@ fn a_seed_reports_a_planted_bug() {
 /// Promise: the administrator sends every command that the ledger has. A new one needs a line in `src/admin/`.
 #[test]
 fn every_command_is_sent() {
-    let mut missing = NAMES.to_vec();
+    let mut missing = CommandKind::ALL.to_vec();
     let is_apt =
         |plan: Plan| plan.cloud.is_some() && plan.disaster.is_none() && plan.moment_ms >= 50;
     for seed in (1..).filter(|seed| is_apt(Plan::drawn(*seed))).take(20) {
@@ -77,7 +77,7 @@ fn every_command_is_sent() {
             },
         )
         .commands;
-        missing.retain(|name| !sent.contains(name));
+        missing.retain(|kind| !sent.contains(kind.as_str()));
         if missing.is_empty() {
             return;
         }

@@ -1,6 +1,7 @@
 //! Shows an import as a single history event. The ledger stores each step of an import as a
 //! separate event, and they share a trace ID.
 
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimId, Revision, VSwitchId};
 use berth_domain::row::{Change, Reservation, VSwitch};
@@ -25,11 +26,11 @@ pub(super) fn trace_id() -> [u8; 16] {
 /// import's summary.
 fn is_step(group: &EventGroup) -> bool {
     let causes = [
-        "create-vswitch",
-        "note-vswitch",
-        "reclaim",
-        "create-claim",
-        "describe-claim",
+        CommandKind::CreateVSwitch,
+        CommandKind::NoteVSwitch,
+        CommandKind::Reclaim,
+        CommandKind::CreateClaim,
+        CommandKind::DescribeClaim,
     ];
     group.trace_id.is_some_and(|id| id.starts_with(MARK)) && causes.contains(&group.cause)
 }

@@ -195,7 +195,7 @@ fn holding(holding: &Holding, names: &Names) -> v1::Holding {
             shown.latest_until_wall_ms = possible.until_wall_ms.min(LAST_WALL_MS);
         }
         shown.until_wall_ms = end.wall_ms;
-        shown.end_cause = end.cause.into();
+        shown.end_cause = end.cause.to_string();
         shown.end_reason = end.reason.to_string();
         shown.ended_by = end.principal.to_string();
         shown.end_revision = end.revision.0;

@@ -7,7 +7,7 @@ use super::{
     encode_group,
 };
 use berth_domain::Ledger;
-use berth_domain::command::{Command, Header, Rehearse, SetClusterVersion};
+use berth_domain::command::{Command, CommandKind, Header, Rehearse, SetClusterVersion};
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::{Principal, Reason, RequestId, Revision};
 use berth_domain::row::Change;
@@ -36,7 +36,7 @@ fn group(changes: Vec<Change>) -> EventGroup {
         principal: Principal::new("admin/anna").expect("a name"),
         request_id: RequestId::new("r-1").expect("a name"),
         trace_id: Some([5; 16]),
-        cause: "bind",
+        cause: CommandKind::Bind,
         reason: Reason::new("because it must").expect("a text"),
         changes,
         chain: Chain([9; 32]),

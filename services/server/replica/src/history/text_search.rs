@@ -68,7 +68,7 @@ impl Words {
         }
         let names: Vec<String> = group.changes.iter().filter_map(names).collect();
         let texts = [
-            group.cause,
+            group.cause.as_str(),
             group.reason.as_str(),
             group.principal.as_str(),
             &names.join(" "),

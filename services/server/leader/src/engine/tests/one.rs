@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, run};
 use super::samples::*;
-use berth_domain::command::{Command, CreateClaim};
+use berth_domain::command::{Command, CommandKind, CreateClaim};
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{AddressState, Policy};
@@ -57,7 +57,11 @@ fn the_life_of_an_attachment() {
             .list(history_of(Subject::Address(ip("10.0.0.1"))), again.revision)
             .await
             .expect("read");
-        let causes: Vec<&str> = timeline.groups.iter().map(|group| group.cause).collect();
+        let causes: Vec<&str> = timeline
+            .groups
+            .iter()
+            .map(|group| group.cause.as_str())
+            .collect();
         assert_eq!(causes, ["bind", "release"]);
         let by_pod = Subject::Pod {
             namespace: Namespace::new("web").expect("a name"),
@@ -395,7 +399,7 @@ fn warm_addresses() {
                 .await
                 .expect("read");
             after = groups.last().expect("one at least").revision;
-            if groups.iter().any(|group| group.cause == "stock") {
+            if groups.iter().any(|group| group.cause == CommandKind::Stock) {
                 break;
             }
         }

@@ -5,7 +5,7 @@ use super::samples::*;
 use crate::backend::Backend;
 use crate::registration::Opening;
 use crate::sessions::{Opened, Renewal};
-use berth_domain::command::{Command, CreateClaim, Proof, Release, SetVSwitch};
+use berth_domain::command::{Command, CommandKind, CreateClaim, Proof, Release, SetVSwitch};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Policy;
@@ -229,7 +229,9 @@ fn a_word_hands_over() {
         };
         let page = backend.reads.history().list(all, moved.revision).await;
         let groups = page.expect("read").groups;
-        let word = groups.iter().find(|group| group.cause == "release");
+        let word = groups
+            .iter()
+            .find(|group| group.cause == CommandKind::Release);
         let word = word.expect("the release").reason.to_string();
         assert_eq!(word, "operator reports that node n1 is out of service");
         cluster.shutdown().await;

@@ -7,6 +7,7 @@ use crate::history::lookup::find_first;
 use crate::history::{Corrections, Subject};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
+use berth_domain::command::CommandKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::*;
 use berth_domain::row::{Allocation, Change, Claim, ClaimState};
@@ -51,7 +52,7 @@ pub enum Holder {
 pub struct End {
     pub revision: Revision,
     pub wall_ms: u64,
-    pub cause: &'static str,
+    pub cause: CommandKind,
     pub reason: Reason,
     pub principal: Principal,
 }

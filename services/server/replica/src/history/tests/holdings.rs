@@ -268,7 +268,10 @@ async fn holdings_agree_with_who_has() {
             let all = past.list(everything(), &past.ledgers[count - 1..]).await;
             assert_eq!(past.difference(&all, first).await, None);
             assert!(past.difference(&[], first).await.is_some(), "the control");
-            ends.extend(all.iter().filter_map(|one| Some(one.end.as_ref()?.cause)));
+            ends.extend(
+                all.iter()
+                    .filter_map(|holding| Some(holding.end.as_ref()?.cause.as_str())),
+            );
             let later = count * 2 / 3;
             for from in [first + 5, later] {
                 let from_wall_ms = past.ledgers[from].wall_time_ms();
