@@ -4,7 +4,9 @@
 mod binds;
 mod claims;
 mod enis;
+mod jobs;
 mod recovery;
+mod settings;
 mod storage;
 
 use crate::apply::JUMP_MIN;

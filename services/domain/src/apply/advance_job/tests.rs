@@ -4,7 +4,6 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::V9;
 
 fn phase(cloud: &Cloudy, at: &str) -> Phase {
     Phase::of(cloud.world.state(at).as_ref())
@@ -199,51 +198,6 @@ fn families_come_in_pairs() {
     assert_eq!(cloud.job(job).step, Step::UnassignIpv4);
     cloud.through(job, [Report::Accepted, Report::Unassigned]);
     assert_eq!(phase(&cloud, "10.1.0.7"), Phase::Free);
-}
-
-/// Promise: before cluster version 10, a dead node's ENIs are deleted with it. Their addresses
-/// become free after the ENIs are gone and the cooling period has passed.
-#[test]
-fn a_dead_node_leaves_nothing() {
-    let mut cloud = Cloudy::at(V9);
-    let eni = cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
-    cloud.bind("a", "10.1.0.5");
-    let planned = cloud.begin(cloud.create(&["10.1.0.7"]));
-    cloud.world.done(Command::RemoveNode(RemoveNode {
-        node: cloud.node,
-        confirmed_dead: true,
-    }));
-    for at in ["10.1.0.5", "10.1.0.6", "10.1.0.7"] {
-        assert_eq!(phase(&cloud, at), Phase::Releasing, "{at}");
-    }
-    // The planned one was made after all.
-    let made = Report::Created {
-        eni: name("eni-2", EniId::new),
-        mac: name("00:16:3e:00:00:02", MacAddress::new),
-        addresses: vec![ip("10.1.0.7")],
-    };
-    cloud.through(planned, [made]);
-    assert_eq!(cloud.job(planned).step, Step::Delete);
-    cloud.through(planned, [Report::Deleted]);
-    let other = cloud
-        .world
-        .ledger
-        .jobs()
-        .next()
-        .expect("the other ENI's")
-        .clone();
-    assert_eq!(
-        (other.eni, other.step, other.work),
-        (eni, Step::Detach, Work::DeleteEni)
-    );
-    cloud.through(
-        other.id,
-        [Report::Accepted, Report::Detached, Report::Deleted],
-    );
-    for at in ["10.1.0.5", "10.1.0.6", "10.1.0.7"] {
-        assert_eq!(phase(&cloud, at), Phase::Cooling, "{at}");
-    }
-    assert_eq!(cloud.world.ledger.enis().count(), 0);
 }
 
 /// Promise: after a restore nothing is concluded from a job of the old cluster: there is none, and its addresses wait for the nodes.

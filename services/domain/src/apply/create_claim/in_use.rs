@@ -126,7 +126,6 @@ mod tests {
     use crate::id::PodUid;
     use crate::invariant;
     use crate::row::Policy;
-    use crate::version::V4;
 
     fn keep(world: &World, address: &str) -> Command {
         Command::CreateClaim(CreateClaim {
@@ -162,15 +161,6 @@ mod tests {
         (next.pod.name, next.pod.uid) = (before.pod.name.clone(), name("another", PodUid::new));
         next.claim = crate::command::BindClaim::Existing(id);
         world.bind(next);
-    }
-
-    /// Promise: below the version that all members know it from, it is refused as it was.
-    #[test]
-    fn an_older_cluster_refuses_it() {
-        let mut world = World::at(V4);
-        world.bind(world.add("c1", "10.0.0.10"));
-        let refused = world.refused(keep(&world, "10.0.0.10"));
-        assert!(matches!(refused, Refusal::AddressInUse { .. }), "{refused}");
     }
 
     /// Promise: the end of a session that fences proves nothing of an address that became static after its agent had last been told; from when

@@ -4,7 +4,6 @@ use crate::command::{Command, ConfirmNode, RegisterMember, SetClusterVersion, Wo
 use crate::id::*;
 use crate::invariant;
 use crate::outcome::Outcome;
-use crate::version::V2;
 use crate::{Ledger, ledger};
 
 fn recover(cluster: &str) -> Recover {
@@ -118,22 +117,4 @@ fn without_nodes_nobody_is_waited_for() {
         ));
         assert!(!ledger.is_recovering());
     }
-}
-
-/// Promise: whatever was made in the cloud under an id that the cluster once had is found again after the second restore too; a
-/// ledger of an older version keeps the row that it always had.
-#[test]
-fn former_ids_are_kept() {
-    let formers = |version| {
-        let mut world = World::at(version);
-        world.done(Command::Recover(recover("second")));
-        world.done(Command::Recover(recover("third")));
-        let row = world.ledger.recovery().expect("two");
-        row.former_cluster_ids()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(formers(newest()), ["test", "second"]);
-    assert_eq!(formers(V3), ["test", "second"]);
-    assert_eq!(formers(V2), ["second"]);
 }

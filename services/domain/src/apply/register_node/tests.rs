@@ -5,7 +5,6 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::{V3, V4};
 
 fn in_pool(pool: NodePoolId) -> RegisterNode {
     RegisterNode {
@@ -114,10 +113,10 @@ fn a_node_with_enis_stays_what_it_is() {
 }
 
 /// Promise: on a node in a pool an address is bound from an ENI alone. A static one too, but never the ENI's first, which could not leave
-/// it; before all members know claims on ENIs there is none.
+/// it.
 #[test]
 fn addresses_come_from_enis_alone() {
-    let (mut cloud, id) = Cloudy::pooled_at(V3);
+    let (mut cloud, id) = Cloudy::pooled();
     cloud.world.node(in_pool(id));
     cloud.in_use(&["10.2.0.5", "10.2.0.6"]);
     let eni = name("eni-1", EniId::new);
@@ -140,12 +139,7 @@ fn addresses_come_from_enis_alone() {
         fixed("10.2.0.5"),
     ];
     let right = fixed("10.2.0.6");
-    let said = cloud
-        .world
-        .refused(Command::Bind(right.clone()))
-        .to_string();
-    assert!(said.contains("need cluster version 4 or later"), "{said}");
-    cloud.world.raise(newest());
+
     for wrong in wrong {
         let address = wrong.addresses[0];
         let refusal = cloud.world.refused(Command::Bind(wrong));
@@ -154,16 +148,15 @@ fn addresses_come_from_enis_alone() {
     cloud.world.bind(right);
 }
 
-/// Promise: a node that was registered by its name alone gets an identity, and stays the node that it is; one that has another keeps it (the control), and so
-/// does every one below cluster version 5.
+/// Promise: a node that was registered by its name alone gets an identity, and stays the same node.
+/// The control is a node that already has another identity.
 #[test]
 fn a_node_finds_its_machine() {
-    let mut world = World::at(V4);
+    let mut world = World::new();
     let named = world.node(register_node("worker-5", "worker-5"));
-    let found = || Command::RegisterNode(register_node("worker-5", "machine-1"));
+
     let stays = |said: Refusal| assert!(matches!(said, Refusal::AlreadyExists { .. }), "{said}");
-    stays(world.refused(found()));
-    world.raise(newest());
+
     assert_eq!(world.node(register_node("worker-5", "machine-1")), named);
     stays(world.refused(Command::RegisterNode(register_node(
         "worker-5",

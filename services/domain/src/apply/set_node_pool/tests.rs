@@ -5,7 +5,6 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::Tag;
-use crate::version::V6;
 
 fn in_pool(pool: NodePoolId) -> RegisterNode {
     RegisterNode {
@@ -136,24 +135,6 @@ fn what_cannot_be_is_refused() {
         let said = cloud.world.refused(Command::SetNodePool(set)).to_string();
         assert!(said.contains(words), "{said}");
     }
-}
-
-/// Promise: from cluster version 7 on, a pool may leave out its security groups.
-#[test]
-fn security_groups_may_be_left_out() {
-    let (mut cloud, _) = Cloudy::pooled_at(V6);
-    let mut set = cloud.set_pool();
-    set.security_groups.clear();
-    let said = cloud
-        .world
-        .refused(Command::SetNodePool(set.clone()))
-        .to_string();
-    assert!(
-        said.contains("security_groups: must have 1 to 10 entries, but has 0"),
-        "{said}"
-    );
-    cloud.world.raise(newest());
-    cloud.world.done(Command::SetNodePool(set));
 }
 
 /// Promise: neither a pool with nodes nor a vSwitch of a pool can be deleted, nor can the last vSwitch of a node's zone leave.

@@ -3,7 +3,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::Phase;
-use crate::version::{V4, V8};
+use crate::version::V4;
 
 mod added_family;
 
@@ -121,17 +121,6 @@ fn an_unused_vswitch_moves() {
     world.bind(bind);
 }
 
-/// Promise: before cluster version 9, not even an unused vSwitch moves to another CIDR.
-#[test]
-fn an_older_cluster_moves_no_vswitch() {
-    let moved = Command::SetVSwitch(set("10.9.0.0/24", &[]));
-    let said = World::at(V8).refused(moved).to_string();
-    assert!(
-        said.contains("neither contains nor is inside the current CIDR 10.0.0.0/24"),
-        "{said}"
-    );
-}
-
 /// Promise: a change is refused if its CIDR overlaps another vSwitch's, if it leaves no usable
 /// address, or if it names an unknown vSwitch.
 #[test]
@@ -160,7 +149,7 @@ fn what_cannot_be() {
 /// a pod's, and stays.
 #[test]
 fn warm_addresses_give_way() {
-    let mut world = World::at(V4);
+    let mut world = World::new();
     let stock = |world: &World, addresses: &[&str]| {
         Command::Stock(Stock {
             vswitch: world.vswitch,
@@ -172,10 +161,7 @@ fn warm_addresses_give_way() {
     let first = stock(&world, &["10.0.0.100", "10.0.0.200"]);
     world.done(first);
     let smaller = || Command::SetVSwitch(set("10.0.0.0/25", &[("10.0.0.100", "10.0.0.100")]));
-    // Members of older releases would refuse it.
-    let said = world.refused(smaller()).to_string();
-    assert!(said.contains("2 address(es)"), "{said}");
-    world.raise(newest());
+
     world.done(smaller());
     assert_eq!(phase(&world, "10.0.0.100"), Phase::NeverUsed);
     assert_eq!(free(&world), 128 - 2 - 1);

@@ -184,3 +184,24 @@ pub(crate) fn refused(cause: crate::row::Cause) -> Report {
         owner: None,
     }
 }
+
+/// Returns the ADD that creates the claim of pod-a, with an address of `eni-1`.
+pub(crate) fn add_static(cloud: &Cloudy) -> Bind {
+    let mut bind = cloud.world.add("a", "10.1.0.6");
+    bind.node = cloud.node;
+    bind.vswitch = cloud.vswitch;
+    bind.eni = Some(name("eni-1", EniId::new));
+    bind.claim = BindClaim::New {
+        name: claim_name("pod-a"),
+        policy: Policy::Never,
+    };
+    bind
+}
+
+/// Returns the ADD of pod-a's successor, which asks for an address in another vSwitch.
+pub(crate) fn add_elsewhere(cloud: &Cloudy, claim: ClaimId) -> Bind {
+    let mut elsewhere = cloud.world.add("b", "10.0.0.9");
+    elsewhere.pod.name = name("pod-a", PodName::new);
+    elsewhere.claim = BindClaim::Elsewhere(claim);
+    elsewhere
+}

@@ -189,3 +189,23 @@ fn an_announced_vswitch_turns_auto_assign_off() {
         world.ledger.vswitch(office).expect("there").auto_assign()
     });
 }
+
+/// Promise: from version 4 on, a pod on a node in a pool can get a static address.
+#[test]
+fn a_static_address_is_bound_on_an_eni() {
+    changed_in(V4, [false, true], |version| {
+        let mut cloud = in_pool(version, NodeMode::Shared, 2, 3);
+        cloud.in_use(&["10.2.0.5", "10.2.0.6"]);
+        let add = Bind {
+            node: cloud.node,
+            vswitch: cloud.vswitch,
+            eni: Some(name("eni-1", EniId::new)),
+            claim: BindClaim::New {
+                name: claim_name("pod-a"),
+                policy: Policy::Never,
+            },
+            ..cloud.world.add("a", "10.2.0.6")
+        };
+        accepts(&mut cloud.world, Command::Bind(add))
+    });
+}

@@ -269,3 +269,14 @@ fn a_standby_without_a_boot_id_is_not_replaced() {
         accepts(&mut world, Command::Bind(second))
     });
 }
+
+/// Promise: from version 5 on, a new claim can take over a running pod's address.
+#[test]
+fn a_running_pod_gets_a_claim() {
+    changed_in(V5, [false, true], |version| {
+        let mut world = World::at(version);
+        world.bind(world.add("a", "10.0.0.10"));
+        let create = create_claim("pod-a", world.vswitch, "10.0.0.10");
+        accepts(&mut world, Command::CreateClaim(create))
+    });
+}

@@ -292,3 +292,17 @@ fn a_job_leaves_a_strays_address_quarantined() {
         is_quarantined(world, "10.1.0.5")
     });
 }
+
+/// Promise: from version 3 on, a recovery records all IDs that the cluster has had, so that ENIs
+/// with any of them are found again.
+#[test]
+fn former_ids_are_kept() {
+    changed_in(V3, [(1, false), (2, true)], |version| {
+        let mut world = World::at(version);
+        restore(&mut world);
+        restore(&mut world);
+        let recovery = world.ledger.recovery().expect("a recovery");
+        let ids = Vec::from_iter(recovery.former_cluster_ids());
+        (ids.len(), ids[0].as_str() == "test")
+    });
+}

@@ -8,7 +8,6 @@ use crate::id::*;
 use crate::lending::lent_sets_of_node;
 use crate::outcome::Refusal;
 use crate::row::{ClaimTemplate, Overflow, Policy, RecoveryKind};
-use crate::version::{V11, V12};
 use crate::{Ledger, invariant};
 use std::net::IpAddr;
 
@@ -78,14 +77,10 @@ fn restore(world: &mut World, pods: Vec<Live>) {
     }
 }
 
-/// Promise: a routed vSwitch gains either family from cluster version 12 on, and never loses one.
-/// The controls are version 11 and a VPC.
+/// Promise: a routed vSwitch gains either family, and never loses one. The control is a VPC.
 #[test]
 fn a_family_is_added_but_never_removed() {
-    let mut world = World::at(V11);
-    let early = world.refused(Command::SetVSwitch(dual_stack()));
-    assert!(matches!(early, Refusal::VersionTooLow { needed: V12, .. }));
-    world.raise(newest());
+    let mut world = World::new();
     world.done(Command::SetVSwitch(dual_stack()));
     let removal = world.refused(Command::SetVSwitch(set_vswitch(None)));
     assert!(removal.to_string().contains("cannot remove"), "{removal}");
