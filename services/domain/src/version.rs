@@ -5,6 +5,8 @@
 //!
 //! Once all servers support a higher version, a command raises the cluster version. It is never
 //! lowered, because the log may by then contain entries that an older release cannot apply.
+//!
+//! A cluster serves only from version 12 on. The earlier versions remain for replaying old logs.
 
 use crate::planted::{Planted, has};
 use std::fmt;

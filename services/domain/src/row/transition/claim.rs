@@ -1,5 +1,4 @@
 //! The table of allowed transitions between claim states, with the commands that may cause each.
-//! OVERVIEW.md summarizes it.
 
 use crate::command::CommandKind;
 use crate::row::{Claim, ClaimState};
