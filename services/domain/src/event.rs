@@ -45,8 +45,7 @@ stored! {
         pub chain: Chain = 10 => unhashed,
         /// True if the group's vSwitch rows omit their unchanged address reservations, to save
         /// space. This applies both to the stored group and to its hash. So when the group is read
-        /// from the history, the rows list only the reservations that changed. Needs cluster
-        /// version 12.
+        /// from the history, the rows list only the reservations that changed.
         pub is_trimmed: bool = 11 => late,
     }
 }

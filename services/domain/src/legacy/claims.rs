@@ -47,7 +47,7 @@ pub(crate) fn omits_last_pod(version: ClusterVersion) -> bool {
 }
 
 /// Before cluster version 11, refuses to move a claim to another zone while a cloud job has its old
-/// addresses.
+/// addresses. The old pod may use them until the cloud has removed them from its ENI.
 pub(crate) fn check_not_moving(ledger: &Ledger, claim: &Claim) -> Result<(), Refusal> {
     if ledger.version() >= V11 {
         return Ok(());

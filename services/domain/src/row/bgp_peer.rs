@@ -58,7 +58,7 @@ stored! {
         pub router_id: Option<IpAddr> = 15,
         pub graceful_restart: bool = 16,
         /// The vSwitches whose routes the peer receives, or empty for all vSwitches. They need not
-        /// exist yet, and the ledger stores them sorted. Needs cluster version 8.
+        /// exist yet, and the ledger stores them sorted.
         pub vswitches: Vec<VSwitchName> = 17 => late,
     }
 }

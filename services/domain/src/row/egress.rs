@@ -70,7 +70,7 @@ stored! {
         /// The size of the first block of source ports that a node gets. The block can be smaller
         /// if the claim is short of free ports.
         pub ports_per_node: u32 = 3,
-        /// The destinations for which the address is never used, sorted. Needs cluster version 12.
+        /// The destinations for which the address is never used, sorted.
         pub except: Vec<IpNet> = 4 => late,
     }
 }

@@ -16,16 +16,16 @@ stored! {
         pub addresses: Vec<IpAddr> = 1,
         /// The UDP port for VXLAN, or 0 if the node has no overlay.
         pub vxlan_port: u16 = 2,
-        /// The subnets that the node is directly attached to. Needs cluster version 7.
+        /// The subnets that the node is directly attached to.
         pub networks: Vec<IpNet> = 3 => late,
         /// The MAC addresses of the node's interfaces in the subnets in `networks`. Other nodes use
-        /// them to tell this node from unknown hosts on the link. Needs cluster version 8.
+        /// them to tell this node from unknown hosts on the link.
         pub macs: Vec<MacAddress> = 4 => (hash_macs),
         /// Distinguishes this node from another machine that may have used the same tunnel address
         /// before. `None` if there was no such machine.
         ///
         /// The epoch gives the node's tunnel a distinct MAC address. If two nodes have the same IP
-        /// address, packets go to the node with the higher epoch. Needs cluster version 11.
+        /// address, packets go to the node with the higher epoch.
         pub tunnel_epoch: Option<Revision> = 5 => (hash_tunnel_epoch),
     }
 }

@@ -30,7 +30,7 @@ stored! {
         /// chooses it.
         pub interface: Option<InterfaceName> = 4,
         /// The routers through which the pods' packets leave, at most one for each IP family. The
-        /// ledger stores them sorted. Needs cluster version 8.
+        /// ledger stores them sorted.
         pub routers: Vec<IpAddr> = 5 => late,
     }
 }

@@ -337,9 +337,6 @@ fn check_previous_holder_gone(
     }
 }
 
-/// Refuses the ADD while a cloud job is moving one of the claim's addresses. The previous pod may
-/// still use the address until the cloud has removed it from the old ENI.
-
 fn describe_sandbox(context: &Context, key: &AttachmentKey, holder: Option<&Allocation>) -> String {
     let node = holder.and_then(|holder| context.ledger.node(holder.node));
     match node {

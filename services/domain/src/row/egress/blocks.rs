@@ -40,7 +40,7 @@ stored! {
         /// The block was released. Until this ledger time, only the same node can get it again.
         Cooling(until_ms: u64 = 1) = 3 hashed 3,
         /// The node's existing connections keep their ports in this block, but new connections use
-        /// other blocks. Needs cluster version 12.
+        /// other blocks.
         Draining {
             /// The ledger revision at which the draining began. The node later reports that the
             /// block has no connections. That report counts only if the node had applied this
@@ -50,14 +50,14 @@ stored! {
             since_ms: u64 = 2,
         } = 4 hashed 4,
         /// Like `Revoked`, but no connection uses the block any more. The `Cooling` state that
-        /// follows is therefore short. Needs cluster version 12.
+        /// follows is therefore short.
         Drained = 5 hashed 5,
     }
 }
 
 stored! {
     /// A change to some of an egress claim's port blocks. Blocks change often, and a claim can have
-    /// hundreds. So the history stores only the blocks that changed. Needs cluster version 12.
+    /// hundreds. So the history stores only the blocks that changed.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BlocksChange {
         pub claim: ClaimId = 1,
