@@ -57,7 +57,9 @@ impl CloudGate {
                 self.reported.clear();
             }
             _ if began.is_none() => {}
-            Change::Cluster { after, .. } => self.is_closed = after.took_over_in != began,
+            Change::Cluster { after, .. } if !legacy::omits_take_over(after.version) => {
+                self.is_closed = after.took_over_in != began
+            }
             Change::Node {
                 after: Some(row), ..
             } if row.reported_in == began => {

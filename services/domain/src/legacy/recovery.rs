@@ -2,6 +2,7 @@
 
 use crate::ledger::Ledger;
 use crate::row::Recovery;
+use crate::version::{ClusterVersion, V10};
 
 old_rules! {
     /// A recovery did not record the IDs that the cluster had before earlier recoveries.
@@ -29,6 +30,11 @@ old_rules! {
     keeps_hopeless_assigns before V10;
     /// A recovery did not record an earlier loss of claims.
     omits_earlier_loss before V11;
+}
+
+/// Returns true if the cluster's row does not record a take-over of the ENIs.
+pub(crate) fn omits_take_over(version: ClusterVersion) -> bool {
+    version < V10
 }
 
 /// Returns true if a pod has started on an ENI since the recovery. Without a cloud gate, that
