@@ -97,21 +97,18 @@ mod tests {
     use super::*;
     use crate::apply::testing::*;
     use crate::command::Command;
-    use crate::version::V5;
 
-    /// Promise (A11): cooling ends early only from cluster version 6 on, and never while the last holder's link may still be there.
+    /// Promise (A11): cooling can end early, but never while the last holder's link may still be
+    /// there.
     #[test]
     fn cooling_ends_early_only_after_the_link_is_gone() {
-        let mut world = World::at(V5);
+        let mut world = World::new();
         world.bind(world.add("c1", "10.0.0.10"));
         let reclaim = Command::Reclaim(Reclaim {
             vswitch: world.vswitch,
             node: NO_NODE,
             addresses: vec![ip("10.0.0.10")],
         });
-        let old = world.refused(reclaim.clone()).to_string();
-        assert!(old.contains("cluster version 6"), "{old}");
-        world.raise(newest());
         let is_taken = |refusal| matches!(refusal, Refusal::Taken { .. });
         assert!(is_taken(world.refused(reclaim.clone())), "it is bound");
         world.release(world.del("c1"));

@@ -4,7 +4,6 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::V8;
 
 const PRIMARY: &str = "10.1.0.99";
 
@@ -34,14 +33,12 @@ fn detached(cloud: &mut Cloudy) -> EniNumber {
     eni
 }
 
-/// Promise: from cluster version 9 on, a detached ENI takes nine claims beside its primary address, which no claim can then have.
+/// Promise: a detached ENI takes nine claims beside its primary address, which no claim can then
+/// have.
 #[test]
 fn a_detached_eni_takes_what_the_cloud_allows() {
-    let mut cloud = Cloudy::at(V8);
+    let mut cloud = Cloudy::new();
     cloud.node = NO_NODE;
-    let early = cloud.refused(cloud.create(&[PRIMARY])).to_string();
-    assert!(early.contains("cluster version 9"), "{early}");
-    cloud.world.raise(newest());
     let eni = detached(&mut cloud);
     for host in 11..20 {
         let address = format!("10.1.0.{host}");
