@@ -1,7 +1,7 @@
 //! Extracts the pod, claim, node and vSwitch that a history event is about, as structured fields
 //! for programs.
 
-use super::{Names, node_of};
+use super::Names;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{AttachmentKey, ClaimId, NodeId, PodIdentity, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Change, Claim, ClaimState};
@@ -192,9 +192,10 @@ fn without_holder(change: &Change, names: &Names) -> Option<v1::Holding> {
     };
     facts.node = match change {
         Change::Node { before, after, .. } => last(before, after)?.name.to_string(),
-        Change::Address { before, after, .. } => {
-            node_name(names, after.iter().chain(before).find_map(node_of))
-        }
+        Change::Address { before, after, .. } => node_name(
+            names,
+            after.iter().chain(before).find_map(AddressState::node),
+        ),
         Change::Eni { before, after, .. } => node_name(names, Some(last(before, after)?.node)),
         Change::Stray { node, .. }
         | Change::Session { node, .. }
