@@ -5,7 +5,6 @@ use crate::workloads::Workloads;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Claim, ClaimState};
-use berth_domain::version::V9;
 use berthd_allocator::claims::{Kind, Warning, warnings};
 use berthd_facts::Facts;
 use berthd_leader::wall_clock::now_wall_ms;
@@ -52,9 +51,7 @@ fn addresses_on_no_eni(ledger: &Ledger) -> Vec<Finding> {
         ClaimState::Held { since_ms, .. } => since_ms + PARKING_MS <= now_ms,
         ClaimState::Bound { .. } => false,
     };
-    let cause = if ledger.version() < V9 {
-        "finish the upgrade of the servers"
-    } else if ledger.node_pools().next().is_none() {
+    let cause = if ledger.node_pools().next().is_none() {
         "create a node pool, whose security groups Berth needs for an ENI"
     } else {
         "`berthctl cloud status` shows what the cloud has refused"

@@ -6,7 +6,6 @@ use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Node, Recovery, RecoveryKind};
 use berthd_leader::Backend;
-use berthd_leader::guard::Denial;
 use berthd_leader::wall_clock::{date, now_wall_ms};
 
 /// How long a rollback of the servers' data is reported after it happened: one day.
@@ -17,23 +16,14 @@ const REBUILD_SHOWN_MS: u64 = 7 * 24 * 3_600_000;
 
 pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let mut found = Vec::new();
-    let mut replaced = None;
-    for (node, denial) in backend.guard.denials(ledger) {
-        match denial {
-            Denial::Replaced { .. } => replaced = Some(format!("node {node} says that {denial}")),
-            Denial::VersionTooLow => {
-                found.push(Finding::new(
-                    Reason::NodeNotReported,
-                    Subject::node(node),
-                    denial.to_string(),
-                ));
-            }
-        }
+    if let Some((node, denial)) = backend.guard.denials(ledger).pop() {
+        let message = format!("node {node} says that {denial}");
+        found.push(Finding::new(
+            Reason::LedgerReplaced,
+            Subject::cluster(ledger),
+            message,
+        ));
     }
-    found
-        .extend(replaced.map(|message| {
-            Finding::new(Reason::LedgerReplaced, Subject::cluster(ledger), message)
-        }));
     if let Some(recovery) = ledger.recovery().filter(|row| row.kind.is_in_place()) {
         let waiting = recovery.waiting.iter().filter_map(|id| ledger.node(*id));
         found.extend(waiting.map(|node| not_reported(node)));

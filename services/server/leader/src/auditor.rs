@@ -10,7 +10,6 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, Withhold};
 use berth_domain::id::{NetworkName, NodeId, NodeName, Principal, Reason, Revision};
 use berth_domain::row::{AddressState, NO_NODE};
-use berth_domain::version::V7;
 use berthd_facts::audit::{Audit, Finding, Gap, Kind, PodKey, Sighting};
 use berthd_replica::failure::Failure;
 use berthd_replica::feed::Applied;
@@ -296,12 +295,7 @@ impl Auditor {
     ) -> Result<(), Failure> {
         let mut addresses = returned.to_vec();
         addresses.retain(|address| self.state().lent.contains(address));
-        if addresses.is_empty()
-            || self
-                .reads
-                .read_stale(|ledger, _| ledger.version() < V7)
-                .await?
-        {
+        if addresses.is_empty() {
             return Ok(());
         }
         let reason = self.withheld_reason(&addresses).await;

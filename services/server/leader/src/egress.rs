@@ -21,7 +21,6 @@ use berth_domain::command::{Command, EgressChange, SetEgress};
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeId, NodeName, SessionEpoch};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, Claim, Node, PortRange};
-use berth_domain::version::V12;
 use berth_proto::v1::{NodeEgress, PortBlock, SyncEgressRequest};
 use berthd_facts::NodeGone;
 use berthd_replica::failure::Failure;
@@ -421,12 +420,7 @@ pub fn reported_blocks(ledger: &Ledger, name: &NodeName, applied: &NodeEgress) -
             .filter(|block| node.name.matches_lenient(&block.node));
         let blocks = Vec::from_iter(own.filter_map(port_range));
         let node = node.id;
-        let change = if ledger.version() >= V12 {
-            EgressChange::ReportedAll { node, blocks }
-        } else {
-            let ports = *blocks.first()?;
-            EgressChange::Reported { node, ports }
-        };
+        let change = EgressChange::ReportedAll { node, blocks };
         let claim = claim.id;
         Some(SetEgress { claim, change })
     });

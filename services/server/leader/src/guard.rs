@@ -15,7 +15,6 @@ use berth_domain::event::Chain;
 use berth_domain::id::{ClusterId, NodeName, Revision, SessionEpoch};
 use berth_domain::ledger::Position;
 use berth_domain::row::{RecoveryKind, UNKNOWN_NODES};
-use berth_domain::version::V8;
 use berth_proto::v1::LedgerPosition;
 use berthd_replica::failure::Failure;
 use berthd_replica::journal::WallClock;
@@ -46,20 +45,17 @@ pub enum PositionStatus {
     Ahead,
 }
 
-/// The reason why the servers refuse all calls from a node.
+/// The reason why the servers refuse all calls from a node: the node belongs to a cluster that has
+/// replaced this one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Denial {
-    #[error(
-        "cluster {own} was replaced by cluster {by} in a recovery, so agents refuse it; switch its servers off. If the recovery was a \
-         mistake, stop the new servers, and run `berthctl recover reinstate {own}`. If this machine only served a copy in a \
-         drill, drain it, stop its agent, empty the agent's --state-dir, and start it again"
-    )]
-    Replaced { own: ClusterId, by: ClusterId },
-    #[error(
-        "the servers have lost data that this node has seen, and can recover by themselves only from cluster version {V8} on; run \
-         `berthctl version raise --to {V8}`"
-    )]
-    VersionTooLow,
+#[error(
+    "cluster {own} was replaced by cluster {by} in a recovery, so agents refuse it; switch its servers off. If the recovery was a \
+     mistake, stop the new servers, and run `berthctl recover reinstate {own}`. If this machine only served a copy in a \
+     drill, drain it, stop its agent, empty the agent's --state-dir, and start it again"
+)]
+pub struct Denial {
+    own: ClusterId,
+    by: ClusterId,
 }
 
 /// The parts of the server process that the ledger guard needs: the ID of this run, the ledger's
@@ -315,7 +311,7 @@ enum Step {
 
 impl PositionReport {
     fn replaced(&self, ledger: &Ledger) -> Option<Denial> {
-        let denial = Denial::Replaced {
+        let denial = Denial {
             own: ledger.cluster().clone(),
             by: ClusterId::new(&self.seen.cluster_id).ok()?,
         };
@@ -354,10 +350,7 @@ impl PositionReport {
             }
             return Step::Answer(Ok(PositionStatus::Ahead));
         }
-        let is_too_old = verdict == Verdict::NewLoss && ledger.version() < V8;
-        if !is_too_old {
-            votes.denied.remove(&self.node);
-        }
+        votes.denied.remove(&self.node);
         if verdict == Verdict::Current {
             return Step::Answer(Ok(PositionStatus::Current));
         }
@@ -370,17 +363,6 @@ impl PositionReport {
             .is_some_and(|row| row.is_open() && row.kind.is_in_place());
         if (verdict == Verdict::NewLoss || is_in_place) && votes.ahead.len() < NODES_MAX {
             votes.ahead.insert(self.node.clone());
-        }
-        if is_too_old {
-            // Record here that this agent has been upgraded, to avoid a deadlock. The cluster
-            // version only rises once all agents are upgraded. Agents normally show their version
-            // by opening a session, but this agent is refused until the cluster version rises.
-            self.guard
-                .admission
-                .reads
-                .versions()
-                .record_agent(&self.node, true);
-            return Step::Answer(Err(self.deny(ledger, &mut votes, Denial::VersionTooLow)));
         }
         if verdict == Verdict::KnownLoss || self.must_not_start_recovery(ledger, &votes) {
             return Step::Answer(Ok(PositionStatus::Ahead));

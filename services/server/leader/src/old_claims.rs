@@ -4,7 +4,6 @@
 
 use crate::backend::Backend;
 use berth_domain::id::{ClaimId, Revision};
-use berth_domain::version::V8;
 use berthd_allocator::claims::note_from_history;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::{Query, Subject};
@@ -36,9 +35,7 @@ async fn resolve_old_claims(
     pruned: &mut BTreeSet<ClaimId>,
 ) -> Result<(), Failure> {
     let read = backend.reads.read_frozen(|ledger, _| {
-        let doubtful = ledger
-            .claims()
-            .filter(|claim| claim.has_unknown_use() && ledger.version() >= V8);
+        let doubtful = ledger.claims().filter(|claim| claim.has_unknown_use());
         (doubtful.cloned().collect::<Vec<_>>(), ledger.revision())
     });
     let (mut doubtful, revision) = read.await?;

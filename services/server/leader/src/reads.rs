@@ -105,7 +105,7 @@ impl Reads {
                 with_facts: machine.with_facts().clone(),
                 member: status.member,
                 history,
-                is_compact: machine.ledger().version() >= berth_domain::version::V11,
+                is_compact: true,
             })
         });
         typed(self.query_stale(query).await)

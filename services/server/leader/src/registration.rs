@@ -23,7 +23,6 @@ use berth_domain::command::RegisterNode;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Certificate, Node, Session};
-use berth_domain::version::V5;
 use berthd_allocator::hand_over::has_leases;
 use berthd_allocator::machine::{Machine, Relation, Sighting};
 use berthd_allocator::sessions::{Claimant, Contested, Former, Sessions};
@@ -258,8 +257,7 @@ impl Registration {
                 is_open: ledger.open_session(node.id).is_some(),
                 is_restored: ledger.session(node.id).is_none(),
                 has_leases: has_leases(ledger, node.id),
-                can_record_machine_id: ledger.version() >= V5
-                    && node.is_known_by_name()
+                can_record_machine_id: node.is_known_by_name()
                     && machine.as_ref().is_some_and(is_free),
                 joined: Joined::of(ledger, node.id),
                 node,

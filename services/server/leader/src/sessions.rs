@@ -20,7 +20,6 @@ use berth_domain::command::{Command, FenceChange, OpenSession, RefuseBoot, SetFe
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{Allocation, FencedBind, Node, NodeEndpoint, Stray, VSwitch};
-use berth_domain::version::{V9, V11};
 use berthd_allocator::sessions::{Expected, FenceReport, Missed, Rival, Sessions, TimeLeft, Times};
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
@@ -156,7 +155,6 @@ impl NodeSessions {
         if let Some(resumed) = last.filter(|row| known.is_open && row.boot == opening.boot) {
             self.keep_alive(resumed.epoch)?;
         }
-        let long_lease = opening.long_lease && self.reads.read(Ledger::version).await? >= V11;
         let answer = self.admission.propose(proposal(
             &opening.principal,
             opening.trace_id,
@@ -167,7 +165,7 @@ impl NodeSessions {
                 after: last.map(|row| row.epoch),
                 fences: opening.fences,
                 fenced: opening.fenced,
-                long_lease,
+                long_lease: opening.long_lease,
             }),
         ));
         let epoch = match answer.await?.result? {
@@ -482,7 +480,7 @@ fn renewal_reply(
     });
     let stored = ledger.node(node).map(|row| &row.fences.tunnelled);
     let mut changes = Vec::new();
-    if stored != Some(&renewal.fences.tunnelled) && ledger.version() >= V9 {
+    if stored != Some(&renewal.fences.tunnelled) {
         let change = FenceChange::Tunnelled(renewal.fences.tunnelled.clone());
         changes.push(Command::SetFence(SetFence { node, change }));
     }
@@ -508,7 +506,7 @@ fn refusals(ledger: &Ledger, node: &NodeName, mut clones: Vec<BootId>) -> Vec<Co
     let session = ledger
         .node_named(node)
         .and_then(|node| ledger.open_session(node.id));
-    let Some(session) = session.filter(|_| ledger.version() >= V11) else {
+    let Some(session) = session else {
         return Vec::new();
     };
     clones.retain(|boot| !session.refused_boots.contains(boot));

@@ -24,7 +24,6 @@ use berth_domain::id::{
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::Allocation;
 use berth_domain::row::{ClaimState, VSwitch};
-use berth_domain::version::V9;
 use berth_proto::v1;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::out_of_range;
@@ -431,9 +430,7 @@ async fn fence_if_silent(
     let backend = service.backend.clone();
     let node = holder.node;
     let is_silent = service.backend.reads.read(move |ledger| {
-        ledger.version() >= V9
-            && !ledger.is_recovering()
-            && backend.sessions.is_agent_silent(ledger, node)
+        !ledger.is_recovering() && backend.sessions.is_agent_silent(ledger, node)
     });
     if !is_silent.await? {
         return Ok(());

@@ -11,7 +11,6 @@ use berth_domain::id::{
 };
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, Claim, ClaimState};
-use berth_domain::version::V9;
 use berth_proto::v1::{DeclaredState, DeleteResponse};
 use berthd_allocator::out_of_range;
 use berthd_api::grpc::decode::Change;
@@ -211,7 +210,7 @@ async fn claims_of_terminating_pods(
 ) -> Result<Vec<Arc<Claim>>, Failure> {
     let reads = &service.backend.reads;
     let ledger = reads.read(|ledger| ledger.clone()).await?;
-    let may_end = ledger.version() >= V9 && !ledger.is_recovering();
+    let may_end = !ledger.is_recovering();
     let mut claims = Vec::new();
     for claim in names(&ledger)
         .iter()

@@ -15,7 +15,6 @@ use berth_domain::command::{
 use berth_domain::id::{CloudVSwitchId, VSwitchName, Zone};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Fencing, VSwitch};
-use berth_domain::version::{V7, V8};
 use berth_proto::v1;
 use berthd_api::grpc::decode::{self, Decoded, SubnetFields, name, number, optional_name};
 use berthd_api::grpc::limits;
@@ -32,7 +31,7 @@ pub(super) async fn create(
     mut request: v1::CreateVSwitchRequest,
 ) -> Result<v1::VSwitch, Failure> {
     let change = decode::change(request.change.take())?;
-    if request.outside.is_some() && service.backend.reads.read(Ledger::version).await? >= V8 {
+    if request.outside.is_some() {
         router::at_create(&mut request);
     }
     let names_gateway = overlaps::names_gateway(&request);
@@ -84,20 +83,15 @@ pub(super) async fn set(
             .counts(row.id)?
             .families()
             .any(|(_, counts)| counts.bound > 0);
-        Some((row.clone(), ledger.version(), has_pods))
+        Some((row.clone(), has_pods))
     });
-    let (row, version, has_pods) = row.await?.ok_or_else(|| missing(&name))?;
+    let (row, has_pods) = row.await?.ok_or_else(|| missing(&name))?;
     cloud::keep_ipv6(&mut request.ipv6_cidr, &row)?;
-    if version >= V8 {
-        router::at_set(&mut request, &row);
-    }
-    let mut command = match request.update_mask.take() {
+    router::at_set(&mut request, &row);
+    let command = match request.update_mask.take() {
         Some(mask) => set::masked(&request, mask.paths, &row, has_pods)?,
         None => full_update(&request, &row)?,
     };
-    // Drop empty `outside` settings if the cluster version is too low to store them. The operator
-    // always sends them, even during an upgrade that has not raised the version yet.
-    command.outside.take_if(|new| version < V7 && !new.is_set());
     cloud::check_change(service, &row, &command).await?;
     overlaps::check_change(service, &row, &command).await?;
     if let Some(is_on) = request.auto_assign {

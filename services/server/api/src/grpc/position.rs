@@ -35,7 +35,7 @@ pub(super) struct PositionCheck {
 
 impl PositionCheck {
     /// Reads the agent's ledger position from the request headers. Returns `None` if the caller is
-    /// not an agent, or is too old to send one.
+    /// not an agent, or sends no position.
     pub fn of(guard: &Arc<LedgerGuard>, caller: &Caller, headers: &HeaderMap) -> Option<Box<Self>> {
         let seen =
             ledger::read(headers).filter(|_| matches!(caller.role, Role::Node | Role::Local))?;
@@ -84,15 +84,11 @@ impl PositionCheck {
 }
 
 fn denied(denial: Denial) -> Status {
-    let message = denial.to_string();
-    match denial {
-        // Use the code `NotLeader`, which makes the client try its other endpoints.
-        Denial::Replaced { .. } => status::from_refusal(&Refusal {
-            code: RefusalCode::NotLeader.into(),
-            field: REPLACED_FIELD.into(),
-            message,
-            ..Refusal::default()
-        }),
-        Denial::VersionTooLow => status::refused(RefusalCode::Recovering, message),
-    }
+    // Use the code `NotLeader`, which makes the client try its other endpoints.
+    status::from_refusal(&Refusal {
+        code: RefusalCode::NotLeader.into(),
+        field: REPLACED_FIELD.into(),
+        message: denial.to_string(),
+        ..Refusal::default()
+    })
 }

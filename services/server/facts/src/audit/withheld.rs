@@ -12,7 +12,6 @@ use berth_domain::apply::ADDRESSES_MAX;
 use berth_domain::command::{Command, NoteForeign, Withhold};
 use berth_domain::id::{Revision, VSwitchId};
 use berth_domain::row::{AddressState, NO_NODE, Phase, VSwitch};
-use berth_domain::version::{V3, V7};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -212,8 +211,10 @@ impl Withheld {
     ) -> bool {
         let state = round.ledger.address_state(address);
         let phase = Phase::of(state.as_ref());
-        let is_free = matches!(phase, Phase::NeverUsed | Phase::Free);
-        if !is_free && !matches!(phase, Phase::Idle | Phase::Cooling | Phase::Foreign) {
+        if !matches!(
+            phase,
+            Phase::NeverUsed | Phase::Free | Phase::Idle | Phase::Cooling | Phase::Foreign
+        ) {
             self.entries.remove(&address);
             return false;
         }
@@ -246,17 +247,15 @@ impl Withheld {
         };
         entry.user = Some(user);
         entry.vswitch = vswitch.id;
-        let version = round.ledger.version();
         match state {
             Some(AddressState::Foreign) => return false,
             _ if round.now_ms < entry.paused_until_ms => {}
             Some(AddressState::Lent { .. }) => round.lent.extend([address]),
-            _ if version >= V7 || is_free && version >= V3 => round
+            _ => round
                 .withhold
                 .entry((vswitch.id, service))
                 .or_default()
                 .push(address),
-            _ => {}
         }
         true
     }
@@ -388,21 +387,13 @@ impl<'a> Round<'a> {
 
     pub fn into_outcome(self, compared: usize) -> RoundOutcome {
         let mut commands = Vec::new();
-        for (&(vswitch, _), addresses) in &self.withhold {
+        for addresses in self.withhold.values() {
             commands.extend(addresses.chunks(ADDRESSES_MAX).map(|part| {
-                if self.ledger.version() >= V7 {
-                    Command::Withhold(Withhold {
-                        addresses: part.to_vec(),
-                        returned_by: NO_NODE,
-                        returned_at: Revision(0),
-                    })
-                } else {
-                    Command::NoteForeign(NoteForeign {
-                        vswitch,
-                        come: part.to_vec(),
-                        gone: Vec::new(),
-                    })
-                }
+                Command::Withhold(Withhold {
+                    addresses: part.to_vec(),
+                    returned_by: NO_NODE,
+                    returned_at: Revision(0),
+                })
             }));
         }
         for (&vswitch, addresses) in &self.free {

@@ -21,7 +21,6 @@ use berth_domain::lending::may_belong_to;
 use berth_domain::row::{
     AddressState, Allocation, Change, Claim, ClaimTemplate, Earmark, NO_NODE, Phase,
 };
-use berth_domain::version::V6;
 use berth_domain::workload::WorkloadKind;
 use berthd_facts::Lookup;
 use berthd_facts::annotations::{self, CLAIM_ANNOTATION};
@@ -154,7 +153,7 @@ impl AdmissionGate {
             self.end_superseded(address, request).await;
         }
         let cooling = self.reads.read(move |ledger| {
-            let at_ms = settled_at_ms(ledger, address).filter(|_| ledger.version() >= V6)?;
+            let at_ms = settled_at_ms(ledger, address)?;
             let wait_ms = at_ms.saturating_sub(ledger.ledger_time_ms());
             Some((
                 ledger.vswitch_containing(address)?.id,
@@ -344,7 +343,7 @@ fn superseded_allocation(
     address: IpAddr,
     request: &Allocate,
 ) -> Option<Arc<Allocation>> {
-    let holder = ledger.holder(address).filter(|_| ledger.version() >= V6)?;
+    let holder = ledger.holder(address)?;
     let request_key = &request.key;
     let holder_key = &*holder.key;
     let node = ledger.node_named(&request.node)?;

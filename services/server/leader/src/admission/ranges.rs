@@ -7,7 +7,6 @@ use berth_domain::address::{AddressRange, without};
 use berth_domain::command::{Command, Note, NoteVSwitch};
 use berth_domain::id::{Namespace, NetworkName, NodeName, VSwitchId};
 use berth_domain::row::{NetworkRanges, VSwitch};
-use berth_domain::version::V7;
 use berthd_replica::definition::{Definition, FIELD};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Allocated};
@@ -72,7 +71,7 @@ impl AdmissionGate {
                     Some(name) => ledger.vswitch_named(name),
                     None => defined.vswitch(ledger.vswitches()),
                 };
-                row.filter(|_| ledger.version() >= V7).cloned()
+                row.cloned()
             });
             match row.await? {
                 Some(row) => self.store_ranges(request, definition, &row).await,

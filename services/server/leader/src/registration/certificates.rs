@@ -8,7 +8,6 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeCertificate};
 use berth_domain::id::{AuthorityKeyId, NodeId, NodeName, Principal, SerialNumber};
 use berth_domain::row::{Certificate, Identity, Node, Revocation};
-use berth_domain::version::V6;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::proposal;
 use std::sync::Arc;
@@ -94,16 +93,13 @@ impl Registration {
     }
 
     /// Proposes a `SetNodeCertificate` command for the node and certificate that `decide` returns.
-    /// Does nothing if it returns `None`, or if the cluster version is too low to store
-    /// certificates.
+    /// Does nothing if it returns `None`.
     async fn set_certificate(
         &self,
         by: &Principal,
         decide: impl FnOnce(&Ledger) -> Option<(NodeId, Option<Certificate>)> + Send + 'static,
     ) -> Result<(), Failure> {
-        let decided = self
-            .reads
-            .read_stale(|ledger, _| decide(ledger).filter(|_| ledger.version() >= V6));
+        let decided = self.reads.read_stale(|ledger, _| decide(ledger));
         if let Some((node, certificate)) = decided.await? {
             let command = Command::SetNodeCertificate(SetNodeCertificate { node, certificate });
             self.admission

@@ -8,7 +8,6 @@ use berth_domain::command::{Command, Proposal, RegisterNode, RemoveNode};
 use berth_domain::id::*;
 use berth_domain::ledger::Counts;
 use berth_domain::row::{Node, VSwitch};
-use berth_domain::version::V5;
 use berthd_facts::{POOL_LABEL, ZONE_LABEL};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::proposal;
@@ -63,16 +62,15 @@ impl Registration {
             let (name, zone) = asked;
             let zone = Zones::of(ledger).zone_for_label(zone.as_ref()).cloned();
             let is_free = |id: &NodeIdentity| other_name(ledger, id, &name).is_none();
-            let joined = ledger.version() >= V5;
             // Ignore the identity if another node already has it, as happens with a cloned machine
             // ID.
             let identity = identity.filter(is_free);
             let checked = check_zone(ledger, zone);
             let warm_target =
                 { checked.as_ref() }.map_or(0, |zone| warm_target(ledger, zone, &name));
-            (identity, joined, warm_target, checked)
+            (identity, warm_target, checked)
         });
-        let (identity, joined, warm_target, checked) = found.await?;
+        let (identity, warm_target, checked) = found.await?;
         let zone = match checked {
             // A node that serves only secondary networks needs no vSwitch in its zone, because
             // those networks define their own subnets.
@@ -100,7 +98,7 @@ impl Registration {
             addresses_per_eni: 0,
             warm_target,
             pool: None,
-            joined,
+            joined: true,
         })
     }
 

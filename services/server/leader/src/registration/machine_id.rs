@@ -11,7 +11,6 @@ use berth_domain::command::{Command, SetNodeIdentity};
 use berth_domain::id::{MachineId, NodeIdentity};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Node, Session};
-use berth_domain::version::V8;
 use berthd_allocator::machine::{Relation, is_machine_id};
 use berthd_allocator::sessions::Contested;
 use berthd_replica::failure::Failure;
@@ -129,10 +128,9 @@ impl Registration {
         let id = node.id;
         let machine = opening.machine.clone();
         let read = self.reads.read(move |ledger: &Ledger| {
-            let free = machine.filter(|machine| ledger.node_identified(machine).is_none());
-            (free, ledger.version())
+            machine.filter(|machine| ledger.node_identified(machine).is_none())
         });
-        let (free, version) = read.await?;
+        let free = read.await?;
         // No further proof is needed in two cases. Either the machine was re-imaged, or its new ID
         // had already been accepted and a restore from backup lost that change.
         let is_proven = is_wiped || known.is_restored && opening.was_accepted();
@@ -148,10 +146,6 @@ impl Registration {
         }
         if !is_proven {
             self.check_proof(&known, opening)?;
-        }
-        if version < V8 {
-            let until = "the cluster version has risen; see `berthctl version show`";
-            return Err(not_yet_accepted_error(&node, until));
         }
         let identity = free.or_else(|| NodeIdentity::new(node.name.as_str()).ok());
         let command = Command::SetNodeIdentity(SetNodeIdentity {
@@ -208,16 +202,9 @@ impl Registration {
         } else {
             return Ok(());
         };
-        Err(not_yet_accepted_error(node, &until))
+        let why = format!("node {name} has a new machine ID, which is accepted once {until}");
+        Err(Failure::AnotherMachine { why })
     }
-}
-
-fn not_yet_accepted_error(node: &Node, until: &str) -> Failure {
-    let why = format!(
-        "node {} has a new machine ID, which is accepted once {until}",
-        node.name
-    );
-    Failure::AnotherMachine { why }
 }
 
 /// Returns the error for a caller whose node name has been taken over by another machine. The agent

@@ -10,7 +10,6 @@ use berth_domain::capacity::Stack;
 use berth_domain::command::RegisterNode;
 use berth_domain::id::{BootId, InstanceType, NodeIdentity, NodeName, NodePoolName, Zone};
 use berth_domain::row::NodePool;
-use berth_domain::version::V5;
 use berthd_allocator::capacity::stack;
 use berthd_facts::{NodeRegistrationDetails, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
 use berthd_replica::failure::Failure;
@@ -22,9 +21,6 @@ struct Pool {
     stack: Stack,
     /// The zones of the pool's vSwitches.
     zones: BTreeSet<Zone>,
-    /// True if the cluster version is high enough to record that a node was registered
-    /// automatically.
-    records_joined: bool,
 }
 
 struct Machine {
@@ -89,7 +85,7 @@ impl Registration {
             addresses_per_eni: room.addresses_per_eni,
             warm_target: 0,
             pool: Some(found.row.id),
-            joined: found.records_joined,
+            joined: true,
         })
     }
 
@@ -242,7 +238,6 @@ impl Pool {
         Ok(Self {
             stack: stack(ledger, &row.vswitches),
             zones: vswitches.map(|row| row.zone.clone()).collect(),
-            records_joined: ledger.version() >= V5,
             row: Arc::clone(row),
         })
     }

@@ -19,7 +19,6 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeUid};
 use berth_domain::id::{BootId, NodeId, NodeName, NodeUid};
 use berth_domain::row::{Allocation, Node, UNKNOWN_NODES};
-use berth_domain::version::V6;
 use berthd_allocator::hand_over::has_leases;
 use berthd_allocator::holder::{Judge, has_left};
 use berthd_allocator::sessions::{Contested, Former};
@@ -61,7 +60,7 @@ pub(crate) fn uid_change(
     boot: &BootId,
     place: Option<NodeRegistrationDetails>,
 ) -> Option<Command> {
-    let uid = uid_of(place, boot).filter(|_| ledger.version() >= V6)?;
+    let uid = uid_of(place, boot)?;
     let node = ledger.node_named(node)?;
     let is_new = node.joined && node.uid.as_ref() != Some(&uid);
     is_new.then_some(Command::SetNodeUid(SetNodeUid { node: node.id, uid }))

@@ -6,7 +6,6 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeEndpoint};
 use berth_domain::id::{MacAddress, NodeId, NodeName, Principal, Revision, SessionEpoch};
 use berth_domain::row::{EniKind, Node, NodeEndpoint};
-use berth_domain::version::{V6, V7, V8, V11};
 use berthd_allocator::sessions::{Expected, NetworkProblem, OutsideReport};
 use berthd_facts::Departure;
 use berthd_replica::request::proposal;
@@ -17,21 +16,15 @@ use std::sync::Arc;
 const OPERATOR_AWAITED_MS: u64 = 60_000;
 
 /// Returns the command that stores the endpoint a node has reported. Returns `None` if the ledger
-/// already has it, or if the cluster version is too low to store it.
+/// already has it.
 pub(super) fn endpoint_change(
     ledger: &Ledger,
     node: NodeId,
     reported: Option<&NodeEndpoint>,
     silent_nodes: &[NodeName],
 ) -> Option<Command> {
-    let mut endpoint = reported.filter(|_| ledger.version() >= V6)?.clone();
-    if ledger.version() < V7 {
-        endpoint.networks.clear();
-    }
-    if ledger.version() < V8 {
-        endpoint.macs.clear();
-    }
-    let has_epochs = endpoint.tunnel_epoch.take().is_some() && ledger.version() >= V11;
+    let mut endpoint = reported?.clone();
+    let has_epochs = endpoint.tunnel_epoch.take().is_some();
     if has_epochs && endpoint.vxlan_port != 0 {
         endpoint.tunnel_epoch = tunnel_epoch(ledger, ledger.node(node)?, &endpoint, silent_nodes);
     }

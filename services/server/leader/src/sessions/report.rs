@@ -11,7 +11,6 @@ use berth_domain::id::{
 };
 use berth_domain::outcome::{Answer, Outcome, Refusal};
 use berth_domain::row::{Allocation, Node, NodeEndpoint, Policy, UNKNOWN_NODES};
-use berth_domain::version::{V7, V8};
 use berthd_allocator::request::{AddressRequest, Interface, Part, Pod, Source};
 use berthd_facts::Lookup;
 use berthd_facts::annotations::Link;
@@ -113,7 +112,6 @@ impl Report {
             }
         }
         for live in &mut all {
-            live.bind.take_if(|_| ledger.version() < V7);
             if let Some(bind) = &mut live.bind
                 && let Some(claim) = bind
                     .claim
@@ -145,8 +143,7 @@ impl NodeSessions {
         let read = self.reads.read(move |ledger| {
             let node = registered(ledger, &report.node, report.identity.as_ref())?;
             let endpoint = endpoint_change(ledger, node, report.endpoint.as_ref(), &[]);
-            let is_outvoted =
-                report.is_ahead && ledger.version() >= V8 && !ledger.accepts_late_report(node);
+            let is_outvoted = report.is_ahead && !ledger.accepts_late_report(node);
             let word = Word::Report;
             let live = report.sandboxes(ledger, node, cluster);
             Ok::<_, Failure>((endpoint, ConfirmNode { node, word, live }, is_outvoted))

@@ -11,7 +11,7 @@ use berth_domain::command::{Command, EgressChange, SetEgress};
 use berth_domain::id::{ClaimName, RequestId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{EgressSpec, LabelSelector, PORTS_PER_NODE};
-use berth_domain::version::{V12, V13};
+use berth_domain::version::V13;
 use berth_proto::v1;
 use berthd_api::grpc::decode::{self, Decoded, invalid};
 use berthd_api::grpc::principal::Caller;
@@ -56,7 +56,6 @@ pub(crate) async fn set(
     };
     if id_of().await?.is_none() {
         service.backend.reads.read(check_overlay).await??;
-        check_version(service, &spec)?;
         create(service, caller, creation(&name, request)).await?;
     }
     let command = Command::SetEgress(SetEgress {
@@ -143,20 +142,6 @@ fn check_overlay(ledger: &Ledger) -> Result<(), Refusal> {
         let reason = "needs Berth's overlay (Helm value network.mode overlay or direct), which no node has. On a VPC, use an SNAT entry of \
             its NAT gateway; elsewhere, give each pod a static address";
         return Err(invalid("egress", reason));
-    }
-    Ok(())
-}
-
-/// Refuses an egress spec that needs a higher cluster version than the current one. The ledger
-/// makes the same check, but too late: by then the claim has been created without its spec.
-fn check_version(service: &AdminService, spec: &EgressSpec) -> Result<(), Refusal> {
-    let current = service.backend.reads.versions().current();
-    if current < V12 && !spec.except.is_empty() {
-        return Err(Refusal::VersionTooLow {
-            command: "set-egress",
-            needed: V12,
-            current,
-        });
     }
     Ok(())
 }

@@ -13,7 +13,6 @@ use berth_domain::command::{Command, SetClaimTemplate};
 use berth_domain::id::{Generation, VSwitchName};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AddressState, Allocation, ClaimTemplate};
-use berth_domain::version::V9;
 use berthd_allocator::request::slots::ordinal_slot;
 use berthd_api::grpc::decode::invalid;
 use berthd_facts::NamedPod;
@@ -130,9 +129,6 @@ impl TemplateRequest {
     /// A partial update that adds slots may list addresses for only the new slots. In that case the
     /// addresses of the existing slots are added to the list, so that those slots keep them.
     fn list(&self, ledger: &Ledger) -> Vec<AddressRange> {
-        if ledger.version() < V9 {
-            return Vec::new();
-        }
         let ClaimTemplate {
             name,
             slots,
@@ -176,9 +172,6 @@ impl TemplateRequest {
         open: &[u32],
     ) -> BTreeMap<u32, Arc<Allocation>> {
         let mut adopted = BTreeMap::new();
-        if ledger.version() < V9 {
-            return adopted;
-        }
         for (pod, ordinal) in &self.pods {
             let Some(row) = adoptable(ledger, template, pod) else {
                 continue;
@@ -248,7 +241,7 @@ async fn check_no_pod_to_adopt(
     template: ClaimTemplate,
 ) -> Result<(), Failure> {
     let ledger = service.backend.reads.read(Ledger::clone).await?;
-    if ledger.version() < V9 || ledger.claim_template(&template.name).is_some() {
+    if ledger.claim_template(&template.name).is_some() {
         return Ok(());
     }
     blocking(move || {

@@ -10,7 +10,6 @@ use berth_domain::address::{Subnet, parse, without};
 use berth_domain::command::{CreateVSwitch, ImportStep, Note, NoteVSwitch};
 use berth_domain::id::{Namespace, VSwitchName};
 use berth_domain::row::{Outside, Tag, VSwitch};
-use berth_domain::version::V11;
 use berth_proto::v1;
 use berthd_api::grpc::decode::{Decoded, invalid};
 
@@ -77,7 +76,7 @@ fn try_one(
 /// stored.
 fn auto_assign(ledger: &Ledger, name: &VSwitchName, requested: Option<bool>) -> Option<Note> {
     let row = ledger.vswitch_named(name)?;
-    let may_close = row.outside.is_announced() && ledger.version() >= V11;
+    let may_close = row.outside.is_announced();
     requested
         .filter(|is_on| may_close || *is_on != view::is_auto_assigned(ledger, row))
         .map(Note::AutoAssign)

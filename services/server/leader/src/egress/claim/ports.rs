@@ -16,7 +16,6 @@ use berth_domain::Ledger;
 use berth_domain::command::EgressChange;
 use berth_domain::id::{NodeId, Revision};
 use berth_domain::row::{BlockState, Egress, PortBlock, PortRange};
-use berth_domain::version::V12;
 use berth_proto::v1::{self, PortDemand};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,14 +49,6 @@ impl<'a> ClaimPlanner<'a> {
         }
         let with_pods = self.status.pods.keys().copied();
         let connected = with_pods.filter(|node| self.is_connected(*node));
-        if self.input.ledger.version() < V12 {
-            let can_get_block = |node: &NodeId| {
-                self.egress.block_of(*node).is_none()
-                    && self.egress.free_ports(*node, u64::MAX).is_some()
-            };
-            changes.extend(connected.filter(can_get_block).map(EgressChange::Grant));
-            return changes;
-        }
         let holders = Vec::from_iter(connected.map(|node| self.holder(node)));
         let has_only_old_announcers = self.are_all_candidates_old();
         for holder in &holders {
@@ -82,19 +73,9 @@ impl<'a> ClaimPlanner<'a> {
     /// happen after the ledger was restored from an older state.
     ///
     /// The restored ledger learns the port blocks from the nodes' reports, so this returns true
-    /// until every node has reported. At cluster version 11, the ledger can record only one block
-    /// for each node. At that version, this also returns true while any node might be using more
-    /// than one block.
+    /// until every node has reported.
     fn may_have_unrecorded_blocks(&self) -> bool {
-        let ledger = self.input.ledger;
-        let has_further_blocks = |block: &PortBlock| {
-            self.is_first_report_awaited(block.node)
-                || self.applied_ports(block.node, block.node).count() > 1
-        };
-        ledger.unreported_nodes().next().is_some()
-            || ledger.version() < V12
-                && ledger.recovery().is_some()
-                && self.egress.granted().any(has_further_blocks)
+        self.input.ledger.unreported_nodes().next().is_some()
     }
 
     fn holder(&self, node: NodeId) -> Holder {
@@ -112,8 +93,7 @@ impl<'a> ClaimPlanner<'a> {
         let may_be_old =
             |node| self.is_first_report_awaited(node) || self.has_single_block_agent(node);
         let mut announcers = self.egress.announcers.iter();
-        self.input.ledger.version() >= V12
-            && self.is_connected(node)
+        self.is_connected(node)
             && !self.has_single_block_agent(node)
             && !announcers.any(|announcer| may_be_old(announcer.node))
     }

@@ -5,7 +5,6 @@ use super::balance::{RESERVE, can_halve, is_stuck};
 use crate::egress::claim::ClaimPlanner;
 use berth_domain::id::NodeId;
 use berth_domain::row::{EGRESS_PORTS, PortBlock};
-use berth_domain::version::V12;
 use std::collections::BTreeSet;
 
 /// If a node has not reported for this long, the warning about a port shortage describes it as
@@ -42,12 +41,8 @@ impl ClaimPlanner<'_> {
 
     /// Returns true if no ports are free, and none will become free without an administrator.
     pub(in crate::egress::claim) fn is_exhausted(&self) -> bool {
-        let has_free_block = if self.input.ledger.version() < V12 {
-            self.egress.free_ports(NodeId(0), u64::MAX).is_some()
-        } else {
-            let free = self.egress.free_ranges(u64::MAX);
-            free.iter().any(|ports| ports.is_valid_block())
-        };
+        let free = self.egress.free_ranges(u64::MAX);
+        let has_free_block = free.iter().any(|ports| ports.is_valid_block());
         let may_get_some =
             self.held().any(|block| self.is_returning(block)) || self.can_take_ports_back();
         !has_free_block && (!may_get_some || self.is_draining_in_vain())
