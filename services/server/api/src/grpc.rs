@@ -22,6 +22,7 @@ mod calls;
 mod checks;
 mod facts;
 mod network_policy;
+mod old_programs;
 mod peer;
 mod position;
 mod protocol;

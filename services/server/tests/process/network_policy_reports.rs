@@ -172,7 +172,7 @@ async fn denials_name_their_pods() {
     assert!(listed("", "db", "").await.is_err());
 }
 
-/// Promise: an open policy is an error, also for a released `berthctl`, which fails only for reasons that it knows. Others get the true reason.
+/// Promise: an open policy is an error, for the operator and for other callers.
 #[tokio::test]
 async fn an_open_policy_fails_every_check() {
     let folder = directory();
@@ -180,23 +180,15 @@ async fn an_open_policy_fails_every_check() {
     let mode = Some(NetworkPolicyMode::Unspecified);
     let _unchosen = list(&berthd, "main", mode, shop()).await;
     until_trouble(&client(&[&berthd]), "network.policy to enforce").await;
-    for (agent, cluster, reason) in [
-        ("berth/0.4.0", "", "Relabelled"),
-        ("berth/0.4.0", "main", "NotEnforced"),
-        ("berth/0.5.0", "", "NotEnforced"),
-        ("grpc-go/1.61.0", "", "NotEnforced"),
-    ] {
-        let endpoint = tonic::transport::Endpoint::from_shared(berthd.client.clone());
-        let endpoint = endpoint.and_then(|endpoint| endpoint.user_agent(agent));
-        let channel = endpoint.expect("an endpoint").connect_lazy();
+    for cluster in ["", "main"] {
         let request = v1::ListTroublesRequest {
             cluster: cluster.into(),
         };
-        let listed = v1::checks_client::ChecksClient::new(channel)
+        let listed = v1::checks_client::ChecksClient::new(berthd.channel().await)
             .list_troubles(request)
             .await;
         let first = listed.expect("a list").into_inner().troubles.remove(0);
-        assert_eq!([first.reason, first.severity], [reason, "error"], "{agent}");
+        assert_eq!([first.reason, first.severity], ["NotEnforced", "error"]);
     }
 }
 

@@ -125,10 +125,8 @@ impl Checks for ChecksService {
         &self,
         request: Request<ListTroublesRequest>,
     ) -> Result<Response<ListTroublesResponse>, Status> {
-        let is_old_client = list_troubles::is_old_client(request.metadata());
         let (_, request) = split_request(request)?;
-        let troubles =
-            list_troubles::list(&self.backend, &self.findings, request, is_old_client).await?;
+        let troubles = list_troubles::list(&self.backend, &self.findings, request).await?;
         Ok(Response::new(troubles))
     }
 }

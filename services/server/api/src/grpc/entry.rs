@@ -13,7 +13,7 @@ use super::position::PositionCheck;
 use super::principal::Caller;
 use super::protocol::{self, CallProtocol};
 use super::{ANSWER_FLOWS, EXPORT_FLOWS};
-use super::{AllocatorService, Calls, Queries, trace};
+use super::{AllocatorService, Calls, Queries, old_programs, trace};
 use berth_client::http2::{CONTENT_TYPE, Incoming, encode, read_message};
 use berth_proto::v1::RefusalCode;
 use berth_telemetry::attributes;
@@ -93,7 +93,8 @@ impl Entry {
             *response.status_mut() = status;
             return drop(respond.send_response(response, true));
         }
-        let (mut caller, row) = match admit(caller, method) {
+        let supported = old_programs::check_call(method, request.headers());
+        let (mut caller, row) = match supported.and_then(|()| admit(caller, method)) {
             Ok(admitted) => admitted,
             Err(refused) => {
                 debug!(method, reason = refused.message(), "call refused");

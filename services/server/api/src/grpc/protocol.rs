@@ -28,8 +28,7 @@ impl CallProtocol {
     /// Reads a call's deadline from its headers, and chooses the error format by its user agent.
     ///
     /// Two user agents get the plain (non-standard) format. "berth/" is Berth's own client.
-    /// "tonic/" is sent by released servers, load testers and other programs built on
-    /// `berth-proto`.
+    /// "tonic/" is sent by servers, the load tester and other programs built on `berth-proto`.
     pub fn of(headers: &HeaderMap, now: Instant) -> Self {
         let agent = headers.get(header::USER_AGENT);
         let agent = agent.map_or(&[][..], |agent| agent.as_bytes());

@@ -10,6 +10,7 @@ use super::allocator::{self, assigned, fencing, require_own_node};
 use super::decode::{self, Decoded, name, optional_name};
 use super::encode;
 use super::limits::{self, ABSENT_MAX};
+use super::old_programs;
 use super::principal::Caller;
 use super::split_request;
 use berth_domain::address::parse;
@@ -71,6 +72,7 @@ impl Sessions for SessionsService {
         require_own_node(&caller, &opening.node)?;
         let versions = self.backend.reads.versions();
         versions.record_agent(&opening.node, is_upgraded(&user_agent));
+        old_programs::check_agent(&self.backend, &opening.node, &user_agent)?;
         // Record the boot's IP address first, because it decides whether the session releases the
         // addresses of earlier boots. Try again afterwards, because opening may register the node.
         let boot = caller.boot_note(&opening.node, &opening.boot, BootCall::Session);
@@ -124,6 +126,7 @@ impl Sessions for SessionsService {
         require_own_node(&caller, &renewal.node)?;
         let versions = self.backend.reads.versions();
         versions.record_agent(&renewal.node, is_upgraded(&user_agent));
+        old_programs::check_agent(&self.backend, &renewal.node, &user_agent)?;
         let node = renewal.node.clone();
         let epoch = renewal.epoch;
         let boot = caller.boot_note(&node, &renewal.boot, BootCall::Session);
