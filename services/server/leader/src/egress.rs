@@ -8,14 +8,12 @@
 
 mod claim;
 mod node_networks;
-mod older_agents;
 mod plan;
 
 pub use node_networks::NodeNetworks;
 pub use plan::{ClaimStatus, Input, Plan, Report, Verdict};
 
 use crate::admission::AdmissionGate;
-use crate::caller_version::supports_egress_claims;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, EgressChange, SetEgress};
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeId, NodeName, SessionEpoch};
@@ -367,10 +365,6 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports, ledge
             matches!(gone, Some(NodeGone::OutOfService(..)))
         })
     };
-    let is_outdated = |epoch| {
-        let version = admission.sessions.agent_version(epoch);
-        version.is_some_and(|version| !supports_egress_claims(&version))
-    };
     Plan::new(&Input {
         ledger,
         reports: &reports.nodes,
@@ -381,7 +375,6 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports, ledge
         namespace: &|name| facts.namespace_uid(&name.cluster, &name.namespace),
         is_reported_since_bind: &|row| facts.is_current_since(&row.key.cluster, row.bound_wall_ms),
         is_out_of_service: &is_off,
-        is_outdated: &is_outdated,
         zone: &|node| facts.node_registration_details(&node.name)?.zone,
     })
 }

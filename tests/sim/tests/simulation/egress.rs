@@ -41,8 +41,6 @@ struct Agent {
     wanted_ports: u32,
     /// The source ports of its long-lived connections.
     connections: BTreeSet<u32>,
-    /// True if it knows only one block for each node, as in release 0.8.0.
-    has_single_block: bool,
     /// True if it reports every closed block as empty, which is a fault.
     overlooks_connections: bool,
 }
@@ -122,7 +120,6 @@ struct Cluster {
     began_ms: u64,
     /// The proposals of earlier rounds, which commit late and in any order.
     proposed: Vec<SetEgress>,
-    has_old_agents: bool,
     /// The number of pods so far.
     pods: u32,
     /// The first fault that an agent has met.
@@ -152,7 +149,6 @@ impl Cluster {
             reports: BTreeMap::new(),
             began_ms: 0,
             proposed: Vec::new(),
-            has_old_agents: false,
             pods: 0,
             fault: None,
             tally: Tally::default(),
@@ -291,7 +287,6 @@ impl Cluster {
             namespace: &|_| berthd_facts::NamespaceLookup::Unknown,
             is_reported_since_bind: &|_| false,
             is_out_of_service: &|_| false,
-            is_outdated: &|_| self.has_old_agents,
             zone: &|_| None,
         })
     }
@@ -346,7 +341,7 @@ impl Cluster {
                 Vec::new()
             },
             can_announce: claims,
-            supports_many_blocks: !self.agents[at].has_single_block,
+            supports_many_blocks: true,
             demands: self.agents[at].demands(),
             applied: Some(applied),
             ..SyncEgressRequest::default()
@@ -596,21 +591,6 @@ fn a_block_that_is_freed_too_early_is_found() {
     let found = (1..=30).find_map(|seed| play(seed).err());
     plant(None);
     assert!(found.is_some_and(|why| why.contains("two nodes use one port")));
-}
-
-/// Promise: a selected pod's ADD is refused on a node with an old agent. A new agent's pod starts (control).
-#[test]
-fn an_old_agent_gets_no_selected_pod() {
-    let mut cluster = Cluster::new(1, NODES);
-    assert_eq!(cluster.settle(), Ok(vec![Verdict::Start; 2]));
-    cluster.has_old_agents = true;
-    let verdicts = cluster.settle().expect("it holds");
-    let is_refused =
-        |verdict: &Verdict| matches!(verdict, Verdict::Refuse(why) if why.contains("too old"));
-    assert!(
-        verdicts.len() == 2 && verdicts.iter().all(is_refused),
-        "{verdicts:?}"
-    );
 }
 
 /// Promise: the simulation finds a block that goes back before it has drained.

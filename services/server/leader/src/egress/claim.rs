@@ -227,17 +227,7 @@ impl<'a> ClaimPlanner<'a> {
         if session.is_none() || lacks_overlay || node.pool.is_some() {
             return Some("that node has no overlay of Berth's to pass answers on; run the pod elsewhere, or give it a static address of its own".into());
         }
-        if session.is_some_and(|row| (self.input.is_outdated)(row.epoch)) {
-            return Some("that node's berth-agent is too old; upgrade it".into());
-        }
-        let request = &self.report(node.id)?.request;
-        if !request.supports_many_blocks && !self.shared.except.is_empty() {
-            return Some(
-                "that node's berth-agent is too old for the claim's list `except`; upgrade it"
-                    .into(),
-            );
-        }
-        let error = &request.error;
+        let error = &self.report(node.id)?.request.error;
         (!error.is_empty()).then(|| format!("that node has failed to apply it: {error}"))
     }
 

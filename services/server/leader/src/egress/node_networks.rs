@@ -186,7 +186,6 @@ mod tests {
                 namespace: &|_| berthd_facts::NamespaceLookup::Unknown,
                 is_reported_since_bind: &|_| false,
                 is_out_of_service: &|_| is_out_of_service,
-                is_outdated: &|_| false,
                 zone: &|_| None,
             };
             NodeNetworks::new(&input).addresses()

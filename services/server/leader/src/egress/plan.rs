@@ -4,10 +4,9 @@
 
 use super::claim::ClaimPlanner;
 use super::node_networks::NodeNetworks;
-use super::older_agents;
 use berth_domain::Ledger;
 use berth_domain::command::SetEgress;
-use berth_domain::id::{ClaimName, Generation, NodeId, NodeName, Revision, SessionEpoch, Zone};
+use berth_domain::id::{ClaimName, Generation, NodeId, NodeName, Revision, Zone};
 use berth_domain::row::{Allocation, EgressSpec, Node};
 use berth_proto::v1::{EgressAssignment, EgressPod, NodeEgress, PortBlock, SyncEgressRequest};
 use berthd_facts::{Lookup, NamespaceLookup};
@@ -42,8 +41,6 @@ pub struct Input<'a> {
     pub is_reported_since_bind: &'a dyn Fn(&Allocation) -> bool,
     /// Returns true if an administrator has marked the node as out of service.
     pub is_out_of_service: &'a dyn Fn(&Node) -> bool,
-    /// Returns true if the agent of this session is too old to support egress claims.
-    pub is_outdated: &'a dyn Fn(SessionEpoch) -> bool,
     /// Returns the zone in the labels of the node's Node object.
     pub zone: &'a dyn Fn(&Node) -> Option<Zone>,
 }
@@ -68,9 +65,6 @@ pub struct Plan {
     /// the nodes keep their current configuration.
     is_recovering: bool,
     nodes: BTreeSet<NodeId>,
-    /// The nodes whose agent supports only one block of source ports per node. Old agents, such as
-    /// those of release 0.8.0, have that limit.
-    single_block_nodes: BTreeSet<NodeId>,
 }
 
 /// The configuration that the nodes get for one egress claim, without the list of selected pods.
@@ -148,11 +142,6 @@ impl Plan {
             nodes: ledger.nodes().map(|node| node.id).collect(),
             ..Self::default()
         };
-        for (node, report) in input.reports {
-            if !report.request.supports_many_blocks {
-                plan.single_block_nodes.insert(*node);
-            }
-        }
         let mut namespaces = BTreeMap::<_, Vec<&Allocation>>::new();
         for (claim, _) in ledger.egress_claims() {
             namespaces.insert((&claim.name.cluster, &claim.name.namespace), Vec::new());
@@ -243,9 +232,6 @@ impl Plan {
         // claim. The list can be long, and other nodes do not need it.
         if config.claims.iter().any(|claim| !claim.pods.is_empty()) {
             config.node_addresses = self.node_networks.addresses();
-        }
-        if self.single_block_nodes.contains(&node) {
-            config = older_agents::reduce(config);
         }
         (!self.is_recovering).then_some(config)
     }

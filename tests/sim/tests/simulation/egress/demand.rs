@@ -163,43 +163,6 @@ fn a_further_block_waits_for_the_announcers() {
     assert_eq!(cluster.open_ports(0), 4_032, "control");
 }
 
-/// Promise: no node grows while an announcer runs 0.8.0, and an agent that is rolled back to that release returns to one block.
-#[test]
-fn an_agent_of_0_8_0_keeps_a_single_block() {
-    let mut cluster = Cluster::running(2, 2);
-    cluster.agents[1].has_single_block = true;
-    cluster.agents[0].wanted_ports = 8_064;
-    cluster.come_to_rest();
-    assert_eq!(cluster.open_ports(0), PORTS_PER_NODE);
-    cluster.agents[1].has_single_block = false;
-    cluster.come_to_rest();
-    assert_eq!(cluster.open_ports(0), 8_064, "control");
-
-    cluster.agents[0].has_single_block = true;
-    cluster.come_to_rest();
-    let (_, egress) = cluster.ledger.egress_claims().next().expect("a claim");
-    let own = egress
-        .blocks
-        .iter()
-        .filter(|block| block.node == cluster.node(0));
-    assert_eq!(own.filter(|block| block.is_held()).count(), 1);
-    assert!(cluster.have_all_pods_started());
-}
-
-/// Promise: when all agents are rolled back to 0.8.0 while a node has several blocks, the address keeps its announcers.
-#[test]
-fn a_rollback_of_all_agents_leaves_an_announcer() {
-    let mut cluster = Cluster::running(3, 3);
-    cluster.agents[2].wanted_ports = 8_064;
-    cluster.come_to_rest();
-    cluster.agents[2].cut_off_until_ms = u64::MAX;
-    for agent in &mut cluster.agents {
-        agent.has_single_block = true;
-    }
-    (0..60).for_each(|_| cluster.round());
-    assert_eq!(cluster.status().announcing.len(), 2);
-}
-
 /// Promise: if long-lived connections keep all ports from draining, `check` warns. While the ports may still drain, there is no warning
 /// (control).
 #[test]

@@ -104,10 +104,7 @@ impl ClaimPlanner<'_> {
     /// reported on this claim.
     pub(super) fn can_announce(&self, node: NodeId) -> Option<bool> {
         let report = self.report(node).filter(|_| self.applied(node).is_some())?;
-        Some(
-            report.request.can_announce.contains(&self.shared.claim)
-                && self.can_forward_replies(node),
-        )
+        Some(report.request.can_announce.contains(&self.shared.claim))
     }
 
     /// Chooses the nodes that announce the claim's address. Returns a change if the new list

@@ -50,11 +50,7 @@ impl<'a> ClaimPlanner<'a> {
         let with_pods = self.status.pods.keys().copied();
         let connected = with_pods.filter(|node| self.is_connected(*node));
         let holders = Vec::from_iter(connected.map(|node| self.holder(node)));
-        let has_only_old_announcers = self.are_all_candidates_old();
         for holder in &holders {
-            if has_only_old_announcers || self.has_single_block_agent(holder.node) {
-                changes.extend(self.drain_further_blocks(holder.node));
-            }
             changes.extend(self.returns(holder.node));
         }
         changes.extend(Balance::new(self.egress, holders, self.input.ledger_ms).plan());
@@ -82,81 +78,12 @@ impl<'a> ClaimPlanner<'a> {
         Holder {
             node,
             wanted: self.demand(node).map(|demand| demand.wanted_ports),
-            is_resizable: self.is_resizable(node),
         }
-    }
-
-    /// Returns true if the node's number of source ports can be changed. That requires support for
-    /// several port blocks per node, both in this node's agent and in the agents of all nodes that
-    /// announce the claim's address.
-    fn is_resizable(&self, node: NodeId) -> bool {
-        let may_be_old =
-            |node| self.is_first_report_awaited(node) || self.has_single_block_agent(node);
-        let mut announcers = self.egress.announcers.iter();
-        self.is_connected(node)
-            && !self.has_single_block_agent(node)
-            && !announcers.any(|announcer| may_be_old(announcer.node))
-    }
-
-    /// Returns true if this leader is new, and the node has not reported to it yet.
-    fn is_first_report_awaited(&self, node: NodeId) -> bool {
-        self.report(node).is_none() && self.silent_ms(node) < CONNECTED_FOR_MS
-    }
-
-    /// Returns true if the node's agent can forward all replies to the claim's address. A node that
-    /// cannot do so should not announce the address.
-    ///
-    /// An old agent supports only one port block per node. So if any node has several blocks, an
-    /// old agent loses some replies. There is one exception: if all candidates run old agents, this
-    /// returns true for them. Losing some replies is better than having no announcer.
-    pub(super) fn can_forward_replies(&self, node: NodeId) -> bool {
-        let holders = BTreeSet::from_iter(self.shared.blocks.iter().map(|block| &block.node));
-        !self.has_single_block_agent(node)
-            || holders.len() == self.shared.blocks.len()
-            || self.are_all_candidates_old()
-    }
-
-    /// Returns true if some nodes can announce the address, but all of them run old agents that
-    /// support only one port block per node.
-    fn are_all_candidates_old(&self) -> bool {
-        let connected = self
-            .input
-            .reports
-            .iter()
-            .filter(|(node, _)| self.is_connected(**node));
-        let requests = connected.map(|(_, report)| &report.request);
-        let mut able = requests
-            .filter(|request| request.can_announce.contains(&self.shared.claim))
-            .peekable();
-        let mut announcers = self.egress.announcers.iter();
-        able.peek().is_some()
-            && able.all(|request| !request.supports_many_blocks)
-            && !announcers.any(|announcer| self.is_first_report_awaited(announcer.node))
-    }
-
-    fn has_single_block_agent(&self, node: NodeId) -> bool {
-        let report = self.report(node);
-        report.is_some_and(|report| !report.request.supports_many_blocks)
     }
 
     fn demand(&self, node: NodeId) -> Option<&'a PortDemand> {
         let mut demands = self.report(node)?.request.demands.iter();
         demands.find(|demand| demand.claim == self.shared.claim)
-    }
-
-    /// Returns the changes that drain all of the node's ports except its lowest contiguous range.
-    /// This is needed after agents were rolled back to a release that supports only that one range.
-    fn drain_further_blocks(&self, node: NodeId) -> Vec<EgressChange> {
-        let own = || self.egress.granted().filter(|block| block.node == node);
-        let lowest = PortBlock::merge_adjacent(own())
-            .first()
-            .map(|block| block.ports);
-        let further = own()
-            .map(|block| block.ports)
-            .filter(|ports| lowest.is_some_and(|lowest| !lowest.contains(*ports)));
-        further
-            .map(|ports| EgressChange::Drain { node, ports })
-            .collect()
     }
 
     /// Returns the changes that take ports back from the node. They cover the ports that are
@@ -169,14 +96,6 @@ impl<'a> ClaimPlanner<'a> {
         let seen = Revision(applied.map_or(0, |applied| applied.revision));
         let has_seen = |block: &&PortBlock| matches!(block.state, BlockState::Draining { since, .. } if since <= seen);
         let take_back = |ports| EgressChange::Return { node, ports, seen };
-        if self.has_single_block_agent(node) {
-            // An old agent cannot report which ports have no connections, so take the draining
-            // blocks back without waiting for such a report.
-            return own()
-                .filter(has_seen)
-                .map(|block| take_back(block.ports))
-                .collect();
-        }
         let reported = self
             .demand(node)
             .into_iter()

@@ -44,9 +44,6 @@ pub struct Holder {
     /// The number of ports that the node has asked for, or `None` if its agent has not counted its
     /// connections yet.
     pub wanted: Option<u32>,
-    /// True if the node's number of ports may change. False if the node is limited to a single
-    /// block of ports, for example because its agent is old.
-    pub is_resizable: bool,
 }
 
 /// One node's current and needed number of source ports, during one planning round.
@@ -59,7 +56,7 @@ struct Share {
     /// The node's demand for ports, plus a margin. Any ports beyond this number count as idle. The
     /// margin keeps ports from moving between nodes every time the demand goes up or down.
     not_idle: u32,
-    /// False if the node's ports cannot change, or have already changed in this round.
+    /// False if the node's ports have already changed in this round.
     can_change: bool,
 }
 
@@ -99,7 +96,7 @@ impl<'a> Balance<'a> {
                 granted,
                 needed: wanted.max(floor),
                 not_idle: wanted.saturating_add(wanted.min(RESERVE)).max(floor),
-                can_change: holder.is_resizable,
+                can_change: true,
             }
         });
         let mut balance = Self {

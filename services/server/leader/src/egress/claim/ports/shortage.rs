@@ -20,14 +20,8 @@ impl ClaimPlanner<'_> {
         let in_use = self.egress.blocks.iter().filter(|block| block.is_in_use());
         let kept = total(in_use.filter(|block| !self.is_returning(block)));
         let of_dead_nodes = total(self.held().filter(|block| self.is_dead(block.node)));
-        let fixed = total(
-            self.egress
-                .granted()
-                .filter(|block| self.has_fixed_size(block.node)),
-        );
         let held = total(self.held());
         let is_low = of_dead_nodes > 0 && held * 5 >= EGRESS_PORTS * 4
-            || fixed * 5 >= EGRESS_PORTS * 4
             || EGRESS_PORTS - kept < RESERVE / 2 && !self.can_take_ports_back()
             || EGRESS_PORTS - held < RESERVE / 2 && self.is_draining_in_vain();
         is_low.then(|| {
@@ -70,8 +64,6 @@ impl ClaimPlanner<'_> {
         let remedies = Vec::from_iter(remedies.take(NAMED_MAX));
         if !remedies.is_empty() {
             remedies.join("; ")
-        } else if holders.iter().any(|node| self.has_fixed_size(*node)) {
-            "nodes can return ports only from cluster version 12 on, and with agents of release 0.9.0; finish the upgrade".into()
         } else {
             "run the claim's pods on fewer nodes, or move some of them to another egress claim"
                 .into()
@@ -99,13 +91,8 @@ impl ClaimPlanner<'_> {
         let holders = BTreeSet::from_iter(self.egress.granted().map(|block| block.node));
         holders.into_iter().any(|node| {
             let own = self.egress.granted().filter(|block| block.node == node);
-            !self.is_dead(node) && !self.has_fixed_size(node) && can_halve(total(own))
+            !self.is_dead(node) && can_halve(total(own))
         })
-    }
-
-    /// Returns true if an old agent or an old cluster version keeps the node from returning ports.
-    fn has_fixed_size(&self, node: NodeId) -> bool {
-        self.is_connected(node) && !self.is_resizable(node)
     }
 
     fn is_dead(&self, node: NodeId) -> bool {
