@@ -270,9 +270,9 @@ impl Model {
 impl Model {
     /// Starts a stream of updates for `node`. `id` must not be in use. The first updates form a
     /// full snapshot.
-    pub fn watch(&mut self, id: WatcherId, node: &str, shares_rules: bool) {
+    pub fn watch(&mut self, id: WatcherId, node: &str) {
         self.watchers
-            .insert(id, Watcher::new(id, node, shares_rules, &self.cluster));
+            .insert(id, Watcher::new(id, node, &self.cluster));
         self.by_node.entry(node.to_owned()).or_default().push(id);
         self.urgent.insert(id);
     }
@@ -411,7 +411,7 @@ impl Model {
     /// Starts maintaining the peer sets that `node` needs, even though that node is not watching
     /// for updates. Returns the IDs of those sets.
     pub fn track_sets_of(&mut self, node: &str) -> Vec<u64> {
-        Watcher::new(WatcherId(u64::MAX), node, true, &self.cluster)
+        Watcher::new(WatcherId(u64::MAX), node, &self.cluster)
             .into_set_ids(&self.cluster, &mut self.sets)
     }
 

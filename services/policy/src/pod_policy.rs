@@ -108,7 +108,7 @@ impl Rules {
     }
 
     /// Decodes a list of rules from an update. A reference to a group that was never received is
-    /// skipped, so it allows nothing.
+    /// skipped, so it allows nothing. Only an agent's stored state still has rules outside a group.
     fn decode(list: &RuleList, known: &mut Groups) -> Self {
         let mut groups = Self::from(list.rules.clone()).groups;
         for group in &mut groups {
@@ -142,30 +142,19 @@ impl PodPolicy {
             id: group.id.to_vec().into(),
             rules: group.rules.clone(),
         }));
-        update.pods.push(self.encode_with(|rules| {
+        let list = |rules: &Rules| {
             let ids = rules.groups.iter().map(|group| group.id.to_vec().into());
             RuleList {
                 rules: Vec::new(),
                 shared: ids.collect(),
             }
-        }));
-    }
-
-    /// Encodes the pod's rules in full, for older agents that do not support shared rule groups.
-    pub(crate) fn encode_inline(&self) -> PodRules {
-        self.encode_with(|rules| RuleList {
-            rules: rules.iter().cloned().collect(),
-            shared: Vec::new(),
-        })
-    }
-
-    fn encode_with(&self, list: impl Fn(&Rules) -> RuleList) -> PodRules {
-        PodRules {
+        };
+        update.pods.push(PodRules {
             pod: Some(self.pod.clone()),
-            ingress: self.ingress.as_ref().map(&list),
-            egress: self.egress.as_ref().map(&list),
+            ingress: self.ingress.as_ref().map(list),
+            egress: self.egress.as_ref().map(list),
             unconfined: self.unconfined.clone(),
-        }
+        });
     }
 }
 

@@ -42,9 +42,8 @@ pub struct Watcher {
     /// last sent. `pods` holds the rules that were last sent.
     pub stale: BTreeSet<PodKey>,
     pods: BTreeMap<PodKey, PodPolicy>,
-    /// The IDs of the rule groups that the node has received. It is `None` if the node's agent does
-    /// not support shared rule groups.
-    groups: Option<HashSet<RuleGroupId>>,
+    /// The IDs of the rule groups that the node has received.
+    groups: HashSet<RuleGroupId>,
     /// Maps the ID of each peer set that the node uses to the version that it has received.
     sets: BTreeMap<u64, Option<u64>>,
     /// The value of the peer sets' change counter at this watcher's last update. See
@@ -53,7 +52,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    pub fn new(id: WatcherId, node: &str, shares_rules: bool, cluster: &Cluster) -> Self {
+    pub fn new(id: WatcherId, node: &str, cluster: &Cluster) -> Self {
         Self {
             id,
             node: node.to_owned(),
@@ -62,7 +61,7 @@ impl Watcher {
             settings: None,
             stale: cluster.pods_on(node).cloned().collect(),
             pods: BTreeMap::new(),
-            groups: shares_rules.then(HashSet::new),
+            groups: HashSet::new(),
             sets: BTreeMap::new(),
             seen_changes: 0,
         }
@@ -121,10 +120,7 @@ impl Watcher {
                 Some(pod) => {
                     let rules = self.compile(cluster, sets, pod);
                     if self.pods.get(&key) != Some(&rules) {
-                        match &mut self.groups {
-                            Some(sent) => rules.encode(sent, &mut update),
-                            None => update.pods.push(rules.encode_inline()),
-                        }
+                        rules.encode(&mut self.groups, &mut update);
                         self.pods.insert(key, rules);
                     }
                 }
@@ -169,9 +165,7 @@ impl Watcher {
 
     fn release_unused(&mut self, sets: &mut Sets) -> Vec<u64> {
         let groups: HashSet<_> = self.pods.values().flat_map(PodPolicy::groups).collect();
-        if let Some(sent) = &mut self.groups {
-            *sent = groups.iter().map(|group| group.id).collect();
-        }
+        self.groups = groups.iter().map(|group| group.id).collect();
         let used: BTreeSet<u64> = groups
             .iter()
             .flat_map(|group| group.set_ids.iter().copied())

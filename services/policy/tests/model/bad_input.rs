@@ -277,7 +277,7 @@ fn a_huge_set_is_shared() {
     let model = &mut both.0.model;
     let ids = (0..5_000).map(|number| (WatcherId(100 + number), format!("n{number}")));
     for (id, node) in ids.clone() {
-        model.watch(id, &node, true);
+        model.watch(id, &node);
         let bytes = model.updates(id, 1)[0].sets[0].added_ipv4.as_ptr();
         assert_eq!(bytes, again[0].sets[0].added_ipv4.as_ptr());
     }
@@ -329,8 +329,8 @@ fn too_many_rules_fail_closed() {
     );
 }
 
-/// Promise: a long policy is sent and kept once, also for pods whose other policies differ. An older agent gets a copy for each
-/// pod (the control).
+/// Promise: a long policy is sent and kept once, also for pods whose other policies differ.
+/// Control: the first update does contain the long policy.
 #[test]
 fn a_policys_rules_are_sent_and_kept_once() {
     let hosts = (100..1_100).map(|host| block(&format!("{}/32", address(host)), &[]));
@@ -354,10 +354,9 @@ fn a_policys_rules_are_sent_and_kept_once() {
         rig.model.set_pod(pod);
     };
     (0..20).for_each(|number| add_pod(&mut rig, number));
-    let [new, _, old] = ["here"; 3].map(|node| rig.watch(node));
-    let mut sent_bytes = |id| -> usize { rig.pull(id).iter().map(Message::encoded_len).sum() };
-    let once = sent_bytes(new);
-    assert!(sent_bytes(old) > 10 * once, "{once}");
+    let new = rig.watch("here");
+    let once: usize = rig.pull(new).iter().map(Message::encoded_len).sum();
+    assert!((10_000..40_000).contains(&once), "{once}");
     add_pod(&mut rig, 20);
     let another: usize = rig.pull(new).iter().map(Message::encoded_len).sum();
     assert!(another < 1_000, "{another}");

@@ -19,8 +19,7 @@ impl Rig {
     pub fn watch(&mut self, node: &str) -> WatcherId {
         self.last_id += 1;
         let id = WatcherId(self.last_id);
-        // Every third watcher is an agent of an earlier release.
-        self.model.watch(id, node, !self.last_id.is_multiple_of(3));
+        self.model.watch(id, node);
         self.nodes.insert(id, (node.into(), NodeState::default()));
         id
     }

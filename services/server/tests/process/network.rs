@@ -39,7 +39,7 @@ pub async fn watch(client: &Client, after: Option<&NetworkUpdate>) -> Streaming<
         node: "worker-1".into(),
         origin: after.map(|last| last.origin.clone()).unwrap_or_default(),
         revision: after.map_or(0, |last| last.revision),
-        accepts_ipv4_deltas: false,
+        accepts_ipv4_deltas: true,
     };
     client.watch_network(request).await.expect("a stream")
 }
@@ -84,10 +84,10 @@ async fn end(stream: &mut Streaming<NetworkUpdate>) -> RefusalCode {
 }
 
 fn locations(update: &NetworkUpdate) -> Vec<(String, u64)> {
-    let all = update.locations.iter().flat_map(|at| {
-        let addresses = at.ipv4.as_chunks::<4>().0.iter();
-        addresses.map(|item| (Ipv4Addr::from(*item).to_string(), at.node))
-    });
+    let all = update
+        .locations
+        .iter()
+        .flat_map(|at| at.addresses().map(|address| (address.to_string(), at.node)));
     all.collect()
 }
 
@@ -114,19 +114,12 @@ async fn a_snapshot_then_changes() {
     let (client, watcher) = (client(&[&berthd]), client(&[&berthd]));
     let id = furnish(&client).await;
     let first = bind(&client, "first").await;
-    // A caller that accepts deltas comes first, and its snapshot must not reach an older agent.
-    let request = v1::WatchNetworkRequest {
-        node: "worker-1".into(),
-        accepts_ipv4_deltas: true,
-        ..Default::default()
-    };
-    let compact = synced(&mut watcher.watch_network(request).await.expect("a stream")).await;
-    let number = compact.locations[0].ipv4_deltas[0];
-    assert_eq!(Ipv4Addr::from_bits(number).to_string(), first);
     let mut stream = watch(&watcher, None).await;
     let snapshot = synced(&mut stream).await;
     assert!(snapshot.begins_snapshot && !snapshot.partial);
     assert_eq!(locations(&snapshot), [(first.clone(), id)]);
+    let number = snapshot.locations[0].ipv4_deltas[0];
+    assert_eq!(Ipv4Addr::from_bits(number).to_string(), first);
     let subnet = &snapshot.subnets.as_ref().expect("subnets").subnets[0];
     assert_eq!(
         (&*subnet.cidr, &*subnet.networks[0]),

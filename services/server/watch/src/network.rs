@@ -20,7 +20,7 @@ mod wire;
 
 use berthd_replica::feed::Applied;
 pub use settings::{bgp_peer, outside};
-pub use wire::{Encoding, endpoint};
+pub use wire::endpoint;
 
 use backlog::Backlog;
 use berth_domain::id::{NodeId, NodeName, Revision};
@@ -60,8 +60,8 @@ struct Shared {
     /// The ledger revision that the backlog has reached, or `None` until the ledger has first been
     /// read.
     backlog_revision: watch::Sender<Option<Revision>>,
-    /// The most recent snapshot in each [`Encoding`], kept for reuse.
-    snapshots: [Mutex<Option<Snapshot>>; 2],
+    /// The most recent snapshot, kept for reuse.
+    snapshot: Mutex<Option<Snapshot>>,
     watchers: Thread,
     /// The thread that follows the ledger. It is separate from the watchers' thread, so that
     /// sending a thousand snapshots cannot make it miss changes.
@@ -87,7 +87,6 @@ pub struct Watcher {
     network: Network,
     backlog: watch::Receiver<Backlog>,
     node: (NodeId, NodeName),
-    encoding: Encoding,
     /// `origin` identifies a ledger, and changes when that ledger is restored or replaced. The node
     /// has received all of that ledger's changes up to `revision`.
     origin: String,
@@ -108,7 +107,7 @@ impl Network {
             reads,
             backlog: watch::Sender::default(),
             backlog_revision: watch::Sender::default(),
-            snapshots: Default::default(),
+            snapshot: Mutex::default(),
             watchers: Thread::start("watchers")?,
             feeder: Thread::start("network-feed")?,
         });
@@ -133,7 +132,6 @@ impl Network {
         name: NodeName,
         origin: String,
         revision: Revision,
-        encoding: Encoding,
     ) -> Result<Watcher, Failure> {
         let wanted = name.clone();
         let read = self.0.reads.read(move |ledger| {
@@ -145,7 +143,6 @@ impl Network {
             network: self.clone(),
             backlog: self.0.backlog.subscribe(),
             node: (id.ok_or_else(|| unregistered(&name))?, name),
-            encoding,
             // A revision ahead of the leader's cannot be from this ledger, so clear the origin to
             // force a snapshot.
             origin: if revision <= newest {
@@ -173,8 +170,8 @@ impl Network {
     /// Returns a snapshot of the whole network. Reuses a recent snapshot if the backlog still has
     /// all changes made since then. Concurrent callers wait for the same snapshot instead of each
     /// building one.
-    async fn snapshot(&self, encoding: Encoding) -> Result<Snapshot, Failure> {
-        let mut kept = self.0.snapshots[encoding as usize].lock().await;
+    async fn snapshot(&self) -> Result<Snapshot, Failure> {
+        let mut kept = self.0.snapshot.lock().await;
         let age_max = SNAPSHOT_REUSE.max(SNAPSHOT_REUSE_PER_WATCHER * feed::watchers(&self.0));
         let is_usable = |kept: &&Snapshot| {
             let Head {
@@ -188,7 +185,7 @@ impl Network {
         let ledger = self.0.reads.read_stale(|ledger, _| ledger.clone()).await?;
         let encoded = tokio::task::spawn_blocking(move || {
             let tracker = Tracker::new(&ledger);
-            let messages = wire::snapshot(tracker.head(), &tracker.full_state(&ledger), encoding);
+            let messages = wire::snapshot(tracker.head(), &tracker.full_state(&ledger));
             (tracker.head().clone(), messages)
         });
         let (head, messages) = encoded.await.map_err(|_| Failure::Unavailable {
@@ -218,7 +215,7 @@ impl Watcher {
             self.begins_at = None;
             return Ok(messages);
         }
-        let Snapshot { head, messages, .. } = self.network.snapshot(self.encoding).await?;
+        let Snapshot { head, messages, .. } = self.network.snapshot().await?;
         self.origin = head.origin;
         self.revision = head.revision;
         self.begins_at = Some(head.revision);

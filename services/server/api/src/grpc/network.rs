@@ -9,7 +9,7 @@ use berth_client::http2::send_data;
 use berth_domain::id::{NodeName, Revision};
 use berth_proto::v1::{WatchNetworkRequest, WatchServicesRequest};
 use berthd_replica::failure::Failure;
-use berthd_watch::network::{self, Encoding, Network};
+use berthd_watch::network::{self, Network};
 use berthd_watch::services::{self, Services};
 use bytes::Bytes;
 use h2::{Reason, SendStream};
@@ -76,13 +76,8 @@ pub(super) async fn begin(
 ) -> Result<Watcher, Failure> {
     let node = name("node", &request.node, NodeName::parse_lenient)?;
     require_own_node(caller, &node)?;
-    let encoding = if request.accepts_ipv4_deltas {
-        Encoding::Deltas
-    } else {
-        Encoding::Plain
-    };
     network
-        .watch(node, request.origin, Revision(request.revision), encoding)
+        .watch(node, request.origin, Revision(request.revision))
         .await
         .map(Watcher::Network)
 }

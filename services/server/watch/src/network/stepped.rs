@@ -44,11 +44,7 @@ impl RouteFeed {
     pub fn updates(&self, origin: &str, revision: Revision, ledger: &Ledger) -> Vec<NetworkUpdate> {
         let messages = self.backlog.since(origin, revision).unwrap_or_else(|| {
             let tracker = Tracker::new(ledger);
-            let mut messages = wire::snapshot(
-                tracker.head(),
-                &tracker.full_state(ledger),
-                wire::Encoding::Plain,
-            );
+            let mut messages = wire::snapshot(tracker.head(), &tracker.full_state(ledger));
             messages.push(wire::synced(tracker.head()));
             messages
         });

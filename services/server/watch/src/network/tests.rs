@@ -49,11 +49,7 @@ impl Replica {
 fn snapshot(world: &World) -> Mirror {
     let (tracker, mut mirror) = (Tracker::new(&world.ledger), Mirror::default());
     let head = tracker.head();
-    mirror.apply(&wire::snapshot(
-        head,
-        &tracker.full_state(&world.ledger),
-        wire::Encoding::Plain,
-    ));
+    mirror.apply(&wire::snapshot(head, &tracker.full_state(&world.ledger)));
     mirror.apply(&[wire::synced(head)]);
     mirror
 }
@@ -201,7 +197,7 @@ fn a_large_snapshot_comes_in_chunks() {
         ..Changes::default()
     };
     let (head, mut mirror) = (Head::default(), Mirror::default());
-    let messages = wire::snapshot(&head, &changes, wire::Encoding::Plain);
+    let messages = wire::snapshot(&head, &changes);
     assert!(
         messages
             .iter()

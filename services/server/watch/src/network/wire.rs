@@ -16,15 +16,6 @@ const NODES_MAX: usize = 500;
 /// address is on a different node.
 const ADDRESSES_MAX: usize = 16_384;
 
-/// How the IPv4 addresses in a snapshot are encoded.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Encoding {
-    /// Four bytes per address. Every release can read this.
-    Plain,
-    /// The differences between consecutive addresses, which take about half as many bytes.
-    Deltas,
-}
-
 /// The encoded messages for the changes up to one revision.
 pub struct Batch {
     /// The batch's messages. There is at least one. None has the `synced` flag, which tells a node
@@ -56,14 +47,13 @@ impl Batch {
 /// None of its messages has the `synced` flag, after which a node removes the routes that it was
 /// not told about. A shared snapshot may be seconds old, so the node must get the later changes
 /// first.
-pub(crate) fn snapshot(head: &Head, everything: &Changes, encoding: Encoding) -> Vec<Bytes> {
+pub(crate) fn snapshot(head: &Head, everything: &Changes) -> Vec<Bytes> {
     let mut updates = updates(head, everything);
     updates[0].begins_snapshot = true;
     updates[0].silent_nodes.clone_from(&everything.silent_nodes);
-    if encoding == Encoding::Deltas {
-        let lists = updates.iter_mut().flat_map(|update| &mut update.locations);
-        lists.for_each(v1::AddressLocations::encode_deltas);
-    }
+    // The differences between sorted IPv4 addresses take about half as many bytes as the addresses.
+    let lists = updates.iter_mut().flat_map(|update| &mut update.locations);
+    lists.for_each(v1::AddressLocations::encode_deltas);
     updates.iter().map(encode).collect()
 }
 

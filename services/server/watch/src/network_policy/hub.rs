@@ -42,7 +42,6 @@ struct Stream {
     cluster: Option<ClusterName>,
     has_news: Arc<Notify>,
     acknowledges: bool,
-    shares_rules: bool,
     /// While the stream waits for its first snapshot, the node keeps its old rules. This tracks
     /// which released addresses must be removed from those rules. It is `None` afterwards.
     revocations: Option<Revocations>,
@@ -67,7 +66,6 @@ impl Hub {
         let stream = Stream {
             node: request.node,
             acknowledges: request.acknowledges,
-            shares_rules: request.shares_rules,
             revocations: request.held.map(Revocations::Unchecked),
             is_partial: false,
             must_restart: false,
@@ -127,7 +125,7 @@ impl Hub {
         // traffic to every pod.
         let model = model.filter(|_| self.models.with_facts.contains(&cluster));
         if let Some((model, stream)) = model.zip(self.streams.get_mut(&id)) {
-            model.watch(id, &stream.node, stream.shares_rules);
+            model.watch(id, &stream.node);
             model.set_exempt(id, self.addresses.is_exempt(&stream.node));
             self.stale_peers.set_cluster(&stream.node, &cluster);
             stream.revocations = None;

@@ -165,13 +165,13 @@ async fn assert_only_real(mut updates: tonic::Streaming<NetworkUpdate>, last: &s
         loop {
             let update = updates.message().await.expect("open").expect("an update");
             let mut subnets = update.subnets.iter().flat_map(|all| &all.subnets);
-            let mut addresses = update.locations.iter().flat_map(|at| at.ipv4.chunks(4));
+            let mut addresses = update.locations.iter().flat_map(|at| at.addresses());
             assert!(
                 subnets.all(|pod_subnet| pod_subnet.cidr == REAL_CIDR),
                 "{update:?}"
             );
             assert!(
-                addresses.all(|item| item.starts_with(&[10, 0, 3])),
+                addresses.all(|address| address.to_string().starts_with("10.0.3.")),
                 "{update:?}"
             );
             assert!(

@@ -413,19 +413,7 @@ impl State {
             self.nodes.insert(node.id, (node.name, node.endpoint));
         }
         for at in update.locations {
-            let ipv4 = at
-                .ipv4
-                .as_chunks::<4>()
-                .0
-                .iter()
-                .map(|one| IpAddr::from(*one));
-            let ipv6 = at
-                .ipv6
-                .as_chunks::<16>()
-                .0
-                .iter()
-                .map(|one| IpAddr::from(*one));
-            for address in ipv4.chain(ipv6) {
+            for address in at.addresses() {
                 match at.handover {
                     0 => self.handovers.remove(&address),
                     number => self.handovers.insert(address, number),
