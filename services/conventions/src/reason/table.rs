@@ -280,7 +280,7 @@ reasons! {
             "switch the machine off, or start its agent";
         FailoverBlocked(Node: Warning) alert "",
             "the node can confirm no fence, so static addresses would not leave another node that dies",
-            "start or upgrade its agent, or do what the message says";
+            "start its agent, or do what the message says";
         AgentTaskFailing(Node: Warning) alert "",
             "a task of the node's agent has failed for a minute",
             "remove the cause that the message names, or see the agent's log";
@@ -411,8 +411,8 @@ reasons! {
             "only some nodes of the zone are on the link on which the range is announced",
             "give its pods a `nodeSelector`";
         OutsideIgnored(Node: Error) alert "BerthAddressNotAnnounced",
-            "a vSwitch's settings have no effect there: the agent is missing, too old or behind, or Berth is only the IPAM plugin",
-            "run a current agent with berth-cni as the main plugin, or remove the settings";
+            "a vSwitch's settings have no effect there: the agent is missing or behind, or Berth is only the IPAM plugin",
+            "run the agent with berth-cni as the main plugin, or remove the settings";
         SourceTranslated(Node: Error) alert "BerthNetworkBroken",
             "a netfilter rule that Berth cannot overrule changes the source of announced pods, or towards an exempt destination",
             "exclude the pods from the rule that the message names";
@@ -424,10 +424,10 @@ reasons! {
             "follow the message";
         EgressBlocksLow(IPClaim: Warning) alert "",
             "an egress claim has few ports left for new nodes, and Berth cannot take enough back; the message names dead nodes that hold some",
-            "remove the dead nodes, finish the upgrade, or move some pods to another egress claim";
+            "remove the dead nodes, or move some pods to another egress claim";
         EgressPortsLow(Node: Warning) alert "",
             "a node's connections to one destination use four fifths of its ports of an egress claim, and it gets no more",
-            "let the pods reuse their connections, or move some pods to another egress claim. During an upgrade from 0.8.0, finish it";
+            "let the pods reuse their connections, or move some pods to another egress claim";
         EgressNotAccepted(Node: Error) alert "BerthAddressNotAnnounced",
             "a router answers pings from the node, but not those that the node sends from an egress claim's address",
             "let the network accept that source from every node, and route it to the announcers";
@@ -476,9 +476,6 @@ reasons! {
         BgpWrongVSwitch(BGPPeer: Warning) alert "",
             "the peer names a vSwitch that does not exist, or is not announced by BGP",
             "correct its `vSwitches`";
-        BgpLimitIgnored(BGPPeer: Warning) alert "",
-            "a node sends it routes of vSwitches that it does not name",
-            "upgrade that node's agent";
         BgpRoutesMissing(BGPPeer: Warning) alert "",
             "a session is up but cannot carry all routes, for example those of IPv6",
             "see `berthctl bgp sessions`";

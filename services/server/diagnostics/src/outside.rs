@@ -37,7 +37,6 @@ enum NoReport {
     NotLeader,
     NoAgent,
     Silent,
-    TooOld,
 }
 
 impl NoReport {
@@ -47,7 +46,6 @@ impl NoReport {
             Self::NotLeader => "only the leader has the nodes' reports; ask the leader, which `berthctl raft status` names".into(),
             Self::NoAgent => format!("node {name} runs no berth-agent, so {IPAM_ONLY}"),
             Self::Silent => format!("the leader has no recent report from the agent of node {name}; see `berthctl session list`"),
-            Self::TooOld => format!("the agent of node {name} is too old; upgrade it"),
         }
     }
 }
@@ -101,7 +99,7 @@ impl<'a> OutsideView<'a> {
 
     fn report(&self, node: &Node) -> Result<&OutsideReport, NoReport> {
         match self.statuses.get(&node.id) {
-            Some(status) => status.report.as_ref().ok_or(NoReport::TooOld),
+            Some(status) => Ok(&status.report),
             None if self.ledger.is_recovering() => Err(NoReport::Silent),
             None if node.endpoint.is_none() && self.ledger.last_session(node.id).is_none() => {
                 Err(NoReport::NoAgent)

@@ -61,7 +61,7 @@ pub struct Renewal {
     /// node.
     pub absent: Vec<(AttachmentKey, Generation)>,
     /// The static allocations whose addresses the agent currently lets pods use. `None` if the
-    /// agent's version is too old to report this.
+    /// renewal does not say.
     pub open: Option<Vec<Generation>>,
     /// The allocations whose sandboxes the agent finds on the node.
     pub living: BTreeSet<Generation>,

@@ -401,7 +401,6 @@ async fn settings_are_compared_with_reports() {
         .expect("set");
     worker.shows(&["OutsideIgnored"], "have no effect").await;
     worker.start_agent().await;
-    worker.shows(&["OutsideIgnored"], "too old").await;
     worker.report = Some(Default::default());
     worker.shows(&["OutsideIgnored"], "have no effect").await;
     worker.report().forwarded = texts(&["10.0.3.0/24"]);
@@ -592,11 +591,8 @@ async fn faults_of_bgp_are_named() {
         ..tor()
     };
     set_peer(&client, limited("typo")).await.expect("a peer");
-    let mut reasons = vec!["BgpNotConfigured", "BgpWrongVSwitch", "BgpPeerMissing"];
+    let reasons = ["BgpNotConfigured", "BgpWrongVSwitch", "BgpPeerMissing"];
     worker.shows(&reasons, "no BGP peer for its vSwitch").await;
-    worker.report().bgp_sessions[0].routes = 2;
-    reasons.insert(2, "BgpLimitIgnored");
-    worker.shows(&reasons, "No node reports").await;
     set_peer(&client, limited("pods")).await.expect("a peer");
     worker.shows(&[], "by BGP to tor").await;
 

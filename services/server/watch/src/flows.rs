@@ -188,8 +188,7 @@ impl Agents {
             drop(timeout(RECONNECT_TIMEOUT, is_back).await.ok()?);
         }
         let stream = self.stream(node)?;
-        // Start the IDs at 1. The ID 0 is used for the queries that only carry the leader's time,
-        // and older agents reply to those too.
+        // Start the IDs at 1. The ID 0 is used for the queries that only carry the leader's time.
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, answer) = oneshot::channel();
         let mut waiting = stream.waiting.lock().await;
@@ -293,8 +292,7 @@ fn validate_answer(answer: FlowAnswer, query: &FlowQuery) -> NodeFlows {
             selector: record.selector as usize,
         })
     };
-    let mut gaps = gaps::validate(answer.gaps);
-    gaps.extend((!answer.knows_open).then(|| gaps::whole(gaps::OPEN_UNKNOWN, query)));
+    let gaps = gaps::validate(answer.gaps);
     NodeFlows {
         node: String::new(),
         records: answer

@@ -62,8 +62,7 @@ pub enum Expected {
 /// expected items are missing from the report.
 #[derive(Debug, Default)]
 pub struct OutsideStatus {
-    /// The report, or `None` if the agent is too old to send one.
-    pub report: Option<OutsideReport>,
+    pub report: OutsideReport,
     missing_since_ms: BTreeMap<Expected, u64>,
     received_at_ms: u64,
     grace_ms: u64,
@@ -115,13 +114,13 @@ impl Sessions {
     pub fn report_outside(
         &self,
         session: SessionEpoch,
-        report: Option<OutsideReport>,
+        report: OutsideReport,
         mut expected: Vec<Expected>,
     ) {
         let Some(now_ms) = self.served_ms() else {
             return;
         };
-        expected.retain(|item| report.as_ref().is_none_or(|report| !report.has(item)));
+        expected.retain(|item| !report.has(item));
         let last = self.outside(session);
         let dated = expected.into_iter().map(|item| {
             let since_ms = last

@@ -1,5 +1,5 @@
 //! Implements update masks. A call with a mask changes only the fields that the mask names. A call
-//! without one replaces the whole object, which is what clients of the first release expect.
+//! without one replaces the whole object.
 
 use berthd_api::grpc::decode::{self, Decoded};
 

@@ -119,7 +119,7 @@ impl Sessions for SessionsService {
         let unshaped = unshaped(request.unshaped.take().unwrap_or_default());
         let missing = decode_missing_enis(&request.missing_enis);
         let problems = network::problems(&request.network_problems);
-        let outside = request.outside.as_ref().map(network::outside);
+        let outside = network::outside(&request.outside.take().unwrap_or_default());
         let endpoint = request.endpoint.as_ref().map(network::endpoint).transpose();
         let renewal =
             renewal(request, endpoint.clone().unwrap_or_default()).map_err(Failure::from)?;

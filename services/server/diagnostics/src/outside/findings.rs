@@ -25,7 +25,6 @@ impl OutsideView<'_> {
                 self.no_graceful_restart(peer),
                 self.routes_missing(peer),
                 self.wrong_vswitches(peer),
-                self.limit_ignored(peer),
             ]
         });
         let of_nodes = self.nodes().flat_map(move |node| {
@@ -48,7 +47,7 @@ impl OutsideView<'_> {
     fn not_configured(&self, vswitch: &VSwitch) -> Option<Finding> {
         let has_no_table = |node| match self.report(node) {
             Ok(report) => report.route_table == 0,
-            Err(why) => matches!(why, NoReport::NoAgent | NoReport::TooOld),
+            Err(why) => matches!(why, NoReport::NoAgent),
         };
         let message = "it is set to announce by BGP, but the cluster has no BGP peer for it; create a BGPPeer (or run `berthctl bgp \
                        set`), add it to a peer's vSwitches, or set the Helm value network.bgp.routeTable";
@@ -203,7 +202,6 @@ impl OutsideView<'_> {
             Err(NoReport::NoAgent) => {
                 format!("it runs no berth-agent; install the agent, {BECOME_MAIN_PLUGIN}")
             }
-            Err(NoReport::TooOld) => "its agent is too old; upgrade it".into(),
             Ok(_) if lacks(&|at| Some(Expected::Forwarded(at))) => {
                 format!("{IPAM_ONLY}; {BECOME_MAIN_PLUGIN}")
             }

@@ -7,7 +7,6 @@ use berth_conventions::reason::Reason;
 use berth_domain::row::{Announce, BgpPeer, Node, VSwitch};
 use berthd_allocator::sessions::{Expected, OutsideReport};
 use berthd_leader::outside::peers_of;
-use ipnet::IpNet;
 
 impl OutsideView<'_> {
     pub(super) fn bgp_vswitches(&self) -> impl Iterator<Item = &VSwitch> {
@@ -54,33 +53,5 @@ impl OutsideView<'_> {
         );
         let subject = Subject::named("BGPPeer", &peer.name);
         (!wrong.is_empty()).then(|| Finding::new(Reason::BgpWrongVSwitch, subject, message))
-    }
-
-    /// Reports a peer that gets more routes than its list of vSwitches allows. That happens with an
-    /// older agent, which does not support this limit and sends all its routes.
-    pub(super) fn limit_ignored(&self, peer: &BgpPeer) -> Option<Finding> {
-        if peer.vswitches.is_empty() {
-            return None;
-        }
-        let is_meant = |prefix: &&IpNet| {
-            let vswitch = self.ledger.vswitch_containing(prefix.addr());
-            vswitch.is_none_or(|row| peer.receives_routes_of(&row.name))
-        };
-        let sends_more = |report: &OutsideReport| {
-            let meant = report.bgp_prefixes.iter().filter(is_meant).count();
-            let sent = report
-                .session(&peer.name)
-                .map_or(0, |session| session.routes as usize);
-            meant < sent.min(report.bgp_prefixes.len())
-        };
-        let nodes = self
-            .nodes_of(peer)
-            .filter(|node| self.report(node).is_ok_and(sends_more));
-        let nodes = listed(nodes.map(|node| &node.name));
-        let message = format!(
-            "it still gets routes of other vSwitches than its own from {nodes}; if that lasts, upgrade the agent there"
-        );
-        let subject = Subject::named("BGPPeer", &peer.name);
-        (!nodes.is_empty()).then(|| Finding::new(Reason::BgpLimitIgnored, subject, message))
     }
 }

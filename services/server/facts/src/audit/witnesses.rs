@@ -21,8 +21,6 @@ pub struct ReporterStatus {
     /// True if it is a problem when the reports stop. That is the case if an operator sends them,
     /// or if a previous leader relied on them. Reports that a user sends manually may simply stop.
     pub is_expected: bool,
-    /// True if the operator's version is too old to report pod addresses.
-    pub lacks_addresses: bool,
 }
 
 /// A part of the cluster that the audit cannot compare with the ledger, because reports about it
@@ -181,9 +179,7 @@ impl Reporters {
             {
                 &agent.incomplete
             }
-            _ => {
-                "its berth-agent does not report them; check that it runs, reaches the servers, and is not older than they are"
-            }
+            _ => "its berth-agent does not report them; check that it runs and reaches the servers",
         };
         Some(Gap {
             node: Some(node.clone()),
@@ -196,12 +192,8 @@ impl Reporters {
 
     fn kubernetes_gaps(&self, ledger: &Ledger, now_ms: u64) -> Vec<Gap> {
         let gap = |what: String, source: &ReporterStatus| {
-            let for_ms = self.age_ms(source.heard_ms.filter(|_| !source.lacks_addresses), now_ms);
-            let why = if source.lacks_addresses {
-                "berth-operator is too old to report their addresses; upgrade it"
-            } else {
-                "berth-operator does not report; check that it runs, and reaches the API server and Berth's servers"
-            };
+            let for_ms = self.age_ms(source.heard_ms, now_ms);
+            let why = "berth-operator does not report; check that it runs, and reaches the API server and Berth's servers";
             (for_ms > UNRESPONSIVE_AFTER_MS).then(|| Gap {
                 node: None,
                 what,

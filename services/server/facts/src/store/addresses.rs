@@ -14,9 +14,6 @@ pub(super) struct Addresses {
     changes: HashMap<(Namespace, PodName), Option<Arc<PodFact>>>,
     /// True once the audit has read the whole list. Changes are only recorded from then on.
     was_read_by_audit: bool,
-    /// True if a report about a pod lacked the field for the pod's addresses. Old releases of the
-    /// operator do not send that field.
-    pub is_unreported: bool,
 }
 
 impl Addresses {
@@ -53,7 +50,6 @@ impl Facts {
                 }));
                 continue;
             };
-            let lacks_addresses = list.addresses.is_unreported && list.epoch >= OPERATOR_EPOCH_MIN;
             sources.insert(
                 name.clone(),
                 ReporterStatus {
@@ -62,16 +58,12 @@ impl Facts {
                         .age_ms(now_ms)
                         .map(|age_ms| now_ms.saturating_sub(age_ms)),
                     is_expected: list.epoch >= OPERATOR_EPOCH_MIN,
-                    lacks_addresses,
                 },
             );
             let is_whole = !std::mem::replace(&mut list.addresses.was_read_by_audit, true);
             let whole = is_whole.then(|| list.pods.clone());
             let changes = std::mem::take(&mut list.addresses.changes);
-            // If the operator is too old to report pod addresses, do not pass its list to the
-            // audit. The audit would conclude that no addresses are in use, and free those that a
-            // newer operator had reported.
-            lists.extend((!lacks_addresses).then(|| (name.clone(), whole, changes)));
+            lists.push((name.clone(), whole, changes));
         }
         audit.report_services(services);
         audit.report_sources(sources);

@@ -279,7 +279,6 @@ impl List {
             PodName::new(&pod.name).map_err(|error| invalid("pod.name", error.to_string()))?;
         let key = (namespace, name);
         let gone = pod.gone;
-        self.addresses.is_unreported |= !gone && pod.addresses.is_none();
         if gone {
             self.record_pod_deletion(&key, &pod.uid);
         }

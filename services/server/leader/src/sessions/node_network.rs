@@ -121,7 +121,7 @@ impl NodeSessions {
     pub fn report_outside(
         &self,
         session: SessionEpoch,
-        report: Option<OutsideReport>,
+        report: OutsideReport,
         expected: Vec<Expected>,
     ) {
         self.sessions.report_outside(session, report, expected);

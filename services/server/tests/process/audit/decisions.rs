@@ -273,7 +273,6 @@ fn a_new_leader_waits_for_all_witnesses() {
             ReporterStatus {
                 heard_ms,
                 is_expected: true,
-                lacks_addresses: false,
             },
         )]
         .into()

@@ -108,7 +108,7 @@ fn with_message(gap: FlowGap, between: &str) -> FlowGap {
             "the query of {nodes} timed out, so flows {period} are missing; ask for a shorter period, or see `berthctl check` for an agent that hangs"
         ),
         OPEN_UNKNOWN => format!(
-            "{nodes} did not record all open connections {period}; upgrade an older agent, or look there for a pod that scans"
+            "{nodes} did not record all open connections {period}; look there for a pod that scans"
         ),
         COARSE => format!(
             "the records of {nodes} {period} are too coarse to tell some pods apart; raise the Helm value flows.sizeMiB to keep exact ones for longer"

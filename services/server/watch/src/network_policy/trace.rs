@@ -393,7 +393,7 @@ fn choose_cluster(
         Some(list) if lists.is_empty() => Ok(list),
         _ if names.is_empty() => Err(invalid(
             "cluster",
-            "the leader has not received NetworkPolicies from any cluster; check that berth-operator is running, and is not older than the servers".into(),
+            "the leader has not received NetworkPolicies from any cluster; check that berth-operator is running".into(),
         )),
         _ => Err(invalid("cluster", format!("choose one of the clusters that report NetworkPolicies: {}", names.join(", ")))),
     }

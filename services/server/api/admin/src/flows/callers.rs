@@ -261,7 +261,7 @@ async fn unmasqueraded(
     };
     let (rows, addresses, session, revision) = service.read_ledger(true, read).await?;
     let status = session.and_then(|epoch| service.backend.sessions.sessions.outside(epoch));
-    let report = status.as_ref().and_then(|status| status.report.as_ref());
+    let report = status.as_ref().map(|status| &status.report);
     let by_conflist = |row: &VSwitch| match report.zip(addresses.get(&row.id)) {
         Some((report, &address))
             if row.outside.masquerade.is_none() && report.has(&Expected::Forwarded(address)) =>

@@ -1,8 +1,8 @@
 //! Handles calls that omit `invoked_at_ms`, `boot_id`, the cluster, or the `node` of a DEL.
 //!
-//! These fields cannot be made mandatory, because earlier releases accept CNI plugins that never
-//! send them. A call is only refused if the omission would lead to a wrong result. That check needs
-//! a read of the ledger, so it is skipped for calls that have all the fields.
+//! These fields are optional, because the manual allows a CNI shim to omit them. A call is only
+//! refused if the omission would lead to a wrong result. That check needs a read of the ledger, so
+//! it is skipped for calls that have all the fields.
 
 use crate::grpc::decode::{DEFAULT_CLUSTER, Decoded, invalid};
 use berth_domain::Ledger;
