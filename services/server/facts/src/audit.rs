@@ -13,7 +13,7 @@ mod withheld;
 mod witnesses;
 
 pub use findings::{Finding, Object};
-pub use reports::{Kind, PodKey, Sighting, has_own_kernel};
+pub use reports::{Kind, PodKey, Sighting};
 pub use services::ExternalAddresses;
 pub use witnesses::{Gap, ReporterStatus};
 

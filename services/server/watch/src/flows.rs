@@ -10,7 +10,7 @@ mod tests;
 mod verdicts;
 
 use berth_domain::address::from_octets;
-use berth_proto::v1::{FlowAnswer, FlowGap, FlowQuery, FlowRecord, FlowStage};
+use berth_proto::v1::{FlowAnswer, FlowGap, FlowGapCause, FlowQuery, FlowRecord, FlowStage};
 use berthd_leader::Reads;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-pub use gaps::CLOCKS_DIFFER_MS;
+pub use berth_proto::flow_gap::CLOCKS_DIFFER_MS;
 
 /// How long to wait for an agent's reply to a flow query.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -157,14 +157,14 @@ impl Agents {
             ..NodeFlows::default()
         };
         let mut flows = match answer {
-            Err(_) => missing(gaps::TIMEOUT),
-            Ok(None) => missing(gaps::NO_ANSWER),
+            Err(_) => missing(FlowGapCause::Timeout),
+            Ok(None) => missing(FlowGapCause::NoAnswer),
             Ok(Some(answer)) => {
                 let is_on_time = possible.contains(&answer.now_wall_ms);
                 let mut flows = validate_answer(answer, query);
                 flows
                     .gaps
-                    .extend((!is_on_time).then(|| gaps::whole(gaps::CLOCK, query)));
+                    .extend((!is_on_time).then(|| gaps::whole(FlowGapCause::Clock, query)));
                 flows
             }
         };

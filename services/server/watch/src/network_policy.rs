@@ -34,7 +34,7 @@ use berthd_replica::feed::Applied;
 use denials::Denials;
 use hub::Hub;
 use nodes::Nodes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use stale_peers::Reuse;
 use std::collections::BTreeSet;
 use std::io;
@@ -107,8 +107,8 @@ impl NetworkPolicies {
     pub async fn watch(&self, request: v1::WatchPoliciesRequest) -> Result<Watcher, Failure> {
         let node = request.node.clone();
         let revision = self.0.reads.read(Ledger::revision).await?;
-        let (id, has_news) = lock(&self.0.hub).open(request, revision);
-        lock(&self.0.nodes).opened(&node);
+        let (id, has_news) = self.0.hub.lock().open(request, revision);
+        self.0.nodes.lock().opened(&node);
         self.0.wake.notify_one();
         Ok(Watcher {
             shared: Arc::clone(&self.0),
@@ -125,7 +125,7 @@ impl NetworkPolicies {
         if !reads.role().leads() {
             return Err(reads.not_leader());
         }
-        lock(&self.0.hub).stale_peers.acknowledged(
+        self.0.hub.lock().stale_peers.acknowledged(
             &report.node,
             report.applied_serial,
             Instant::now(),
@@ -142,10 +142,10 @@ impl NetworkPolicies {
                     reads.facts(),
                     now_wall_ms,
                 );
-                lock(&self.0.denials).add(denial);
+                self.0.denials.lock().add(denial);
             }
         }
-        lock(&self.0.nodes).reported(report, Instant::now());
+        self.0.nodes.lock().reported(report, Instant::now());
         Ok(())
     }
 
@@ -155,7 +155,7 @@ impl NetworkPolicies {
         filter: &v1::ListDenialsRequest,
     ) -> Result<v1::ListDenialsResponse, Failure> {
         self.0.reads.read(|_| ()).await?;
-        Ok(lock(&self.0.denials).list(filter))
+        Ok(self.0.denials.lock().list(filter))
     }
 }
 
@@ -170,7 +170,7 @@ impl Watcher {
                 failure = self.shared.reads.wait_until_not_leader() => return Err(failure),
                 news = timeout_at(heartbeat_at, self.has_news.notified()) => news.is_err(),
             };
-            let mut hub = lock(&self.shared.hub);
+            let mut hub = self.shared.hub.lock();
             if hub.must_restart(self.id) {
                 return Err(Failure::Unavailable {
                     reason:
@@ -191,14 +191,8 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        lock(&self.shared.hub).close(self.id);
-        lock(&self.shared.nodes).closed(&self.node, Instant::now());
+        self.shared.hub.lock().close(self.id);
+        self.shared.nodes.lock().closed(&self.node, Instant::now());
         self.shared.wake.notify_one();
     }
-}
-
-/// Locks the mutex, ignoring poisoning. A release build aborts on a panic, so a lock cannot be
-/// poisoned there.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -5,6 +5,7 @@ use super::AdminService;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, NoteCloud};
 use berth_proto::v1;
+use berth_proto::v1::CloudLevel;
 use berthd_allocator::cloud::compare::{self, Difference};
 use berthd_allocator::cloud::state::Observation;
 use berthd_allocator::term::Trouble;
@@ -118,7 +119,7 @@ pub(super) async fn release(
 
 fn none() -> v1::CloudStatusResponse {
     v1::CloudStatusResponse {
-        level: "none".into(),
+        level: CloudLevel::None.into(),
         ..v1::CloudStatusResponse::default()
     }
 }

@@ -7,6 +7,7 @@ use super::{AdminService, holdings, view};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimId, ClaimName, ClusterName, Namespace, PodName, SessionEpoch};
 use berth_proto::v1;
+use berth_proto::v1::HoldingKind;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::request::Pod;
 use berthd_api::grpc::decode::{self, name};
@@ -191,7 +192,7 @@ async fn last_addresses(
         ended.extend(
             page.holdings
                 .into_iter()
-                .filter(|holding| holding.kind == "pod" && holding.end_revision > 0),
+                .filter(|holding| holding.kind() == HoldingKind::Pod && holding.end_revision > 0),
         );
         asked.page_token = page.next_page_token;
         if asked.page_token.is_empty() {

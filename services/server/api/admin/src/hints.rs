@@ -7,6 +7,7 @@ use super::{AdminService, history, holdings, usage};
 use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, parse};
 use berth_proto::v1;
+use berth_proto::v1::HistoryGapCause;
 use berth_proto::v1::list_history_request::Subject;
 use berthd_api::grpc::decode;
 use berthd_api::grpc::principal::Caller;
@@ -180,7 +181,7 @@ impl Question<'_> {
             .gaps
             .into_iter();
         Ok(gaps
-            .filter(|gap| gap.cause != "retention")
+            .filter(|gap| gap.cause() != HistoryGapCause::Retention)
             .map(|gap| gap.message)
             .collect())
     }

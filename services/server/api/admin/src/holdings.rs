@@ -7,6 +7,7 @@ use berth_domain::Ledger;
 use berth_domain::address::parse;
 use berth_domain::id::Revision;
 use berth_proto::v1;
+use berth_proto::v1::HistoryGapCause;
 use berthd_api::grpc::decode::{self, Decoded, invalid};
 use berthd_api::grpc::principal::Caller;
 use berthd_leader::wall_clock::date;
@@ -212,19 +213,19 @@ pub(super) fn gap(gap: &Gap) -> v1::HistoryGap {
     };
     let (cause, message) = match gap.cause {
         GapCause::Creation => (
-            "creation",
+            HistoryGapCause::Creation,
             format!(
                 "the history begins with this cluster, at {until}; Berth knows no earlier holders"
             ),
         ),
         GapCause::Retention => (
-            "retention",
+            HistoryGapCause::Retention,
             format!(
                 "the history is kept since {until}, so holdings that ended earlier are missing; look for them in an older backup"
             ),
         ),
         GapCause::Recovery => (
-            "recovery",
+            HistoryGapCause::Recovery,
             format!(
                 "the cluster was recovered, and events between {from} and {until} are lost; pods that came and went in that time \
                  are missing, and other changes of that time are dated after it"
@@ -235,7 +236,7 @@ pub(super) fn gap(gap: &Gap) -> v1::HistoryGap {
             last,
             error_ms,
         } => (
-            "clock",
+            HistoryGapCause::Clock,
             format!(
                 "a server's clock jumped by {}, so the times of revisions {first} to {last} are estimates, and answers between {from} and \
                  {until} name every possible holder",

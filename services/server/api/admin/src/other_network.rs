@@ -6,6 +6,7 @@ use berth_domain::Ledger;
 use berth_domain::id::ClusterName;
 use berth_domain::workload::split;
 use berth_proto::v1;
+use berth_proto::v1::HoldingKind;
 use berthd_facts::{PodIp, is_outside};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
@@ -81,7 +82,7 @@ fn holding(cluster: &ClusterName, shown: &PodIp) -> v1::Holding {
     };
     v1::Holding {
         address: shown.address.to_string(),
-        kind: "pod".into(),
+        kind: HoldingKind::Pod.into(),
         from_wall_ms: shown.fact.created_wall_ms,
         until_wall_ms: shown.until_wall_ms,
         cluster: cluster.to_string(),

@@ -5,6 +5,7 @@ use berth_domain::Ledger;
 use berth_domain::id::{BootId, NodeId, SessionEpoch};
 use berth_domain::row::Session;
 use berth_proto::v1;
+use berth_proto::v1::SessionState;
 use berthd_allocator::sessions::{Difference, NetworkProblem, Rival};
 use berthd_api::grpc::principal::Caller;
 use berthd_api::grpc::{decode, encode};
@@ -31,7 +32,10 @@ pub(super) async fn list(
         )
     });
     let (mut sessions, next_page_token, revision) = page.await?;
-    for row in sessions.iter_mut().filter(|row| row.state == OPEN) {
+    for row in sessions
+        .iter_mut()
+        .filter(|row| row.state() == SessionState::Open)
+    {
         let epoch = SessionEpoch(row.epoch);
         let left = service.backend.sessions.time_left(epoch);
         row.heard_ms_ago = left.map(|left| left.renewed_ms_ago);
@@ -87,8 +91,6 @@ fn other(rival: &Rival) -> v1::OtherMachine {
     }
 }
 
-const OPEN: &str = "open";
-
 fn session(ledger: &Ledger, row: &Session, backend: &Backend) -> v1::Session {
     let node = ledger.node(row.node).map(|node| node.name.to_string());
     let is_open = ledger.open_session(row.node).is_some();
@@ -97,7 +99,12 @@ fn session(ledger: &Ledger, row: &Session, backend: &Backend) -> v1::Session {
         node: node.unwrap_or_default(),
         epoch: row.epoch.0,
         boot_id: row.boot.to_string(),
-        state: if is_open { OPEN } else { "expired" }.into(),
+        state: if is_open {
+            SessionState::Open
+        } else {
+            SessionState::Expired
+        }
+        .into(),
         fenced: row.fences_since.is_some(),
         network_problems: problems.iter().map(|reported| problem(reported)).collect(),
         ..Default::default()

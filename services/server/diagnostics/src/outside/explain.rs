@@ -6,7 +6,8 @@ use crate::egress::coverage::{NodeClaims, Share, describe, family_of, intersect,
 use berth_domain::address::NetworkKind;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{Allocation, Announce, Node, VSwitch};
-use berthd_allocator::sessions::{ESTABLISHED, Expected, OutsideReport};
+use berth_proto::v1::BgpState;
+use berthd_allocator::sessions::{Expected, OutsideReport};
 use berthd_leader::egress::EgressController;
 use berthd_leader::outside::masquerading;
 use ipnet::IpNet;
@@ -213,9 +214,9 @@ impl OutsideView<'_> {
         for peer in self.peers_for(node, pod.vswitch) {
             let session = self.bgp_session(node, peer);
             let peer = peer_label(peer);
-            match (session.state.as_str(), session.error.as_str()) {
-                (ESTABLISHED, "") => up.push(peer),
-                (ESTABLISHED, error) => all.push(format!("Node {name} offers {route} by BGP to {peer}, which may not get all routes: {error}.")),
+            match (session.state(), session.error.as_str()) {
+                (BgpState::Established, "") => up.push(peer),
+                (BgpState::Established, error) => all.push(format!("Node {name} offers {route} by BGP to {peer}, which may not get all routes: {error}.")),
                 _ => all.push(format!("Node {name} cannot announce {route} to {peer}, because the BGP session is not up: {}.", why_down(&session))),
             }
         }

@@ -6,7 +6,8 @@ use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{Allocation, Announce, BgpPeer, Node, VSwitch};
-use berthd_allocator::sessions::{ESTABLISHED, Expected};
+use berth_proto::v1::BgpState;
+use berthd_allocator::sessions::Expected;
 use berthd_leader::outside::{announcement, masquerading, peers_of, pods_with_settings};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -96,8 +97,9 @@ impl OutsideView<'_> {
 
     fn no_graceful_restart(&self, peer: &BgpPeer) -> Option<Finding> {
         let sessions = self.nodes_of(peer).map(|node| self.bgp_session(node, peer));
-        let without =
-            sessions.filter(|session| session.state == ESTABLISHED && !session.graceful_restart);
+        let without = sessions.filter(|session| {
+            session.state() == BgpState::Established && !session.graceful_restart
+        });
         let (cause, place) = match listed(without.map(|session| session.node)).as_str() {
             _ if !peer.graceful_restart => {
                 ("graceful restart is turned off".to_owned(), "for this peer")
@@ -123,9 +125,9 @@ impl OutsideView<'_> {
 
     fn routes_missing(&self, peer: &BgpPeer) -> Option<Finding> {
         let sessions = self.nodes_of(peer).map(|node| self.bgp_session(node, peer));
-        let partial = Vec::from_iter(
-            sessions.filter(|session| session.state == ESTABLISHED && !session.error.is_empty()),
-        );
+        let partial = Vec::from_iter(sessions.filter(|session| {
+            session.state() == BgpState::Established && !session.error.is_empty()
+        }));
         let message = format!(
             "it may not get all routes from {}: {}",
             listed(partial.iter().map(|session| &session.node)),
@@ -145,8 +147,9 @@ impl OutsideView<'_> {
             .report(node)
             .ok()
             .and_then(|report| report.session(&peer.name));
-        let has_failed = reported
-            .is_some_and(|session| session.state != ESTABLISHED && !session.error.is_empty());
+        let has_failed = reported.is_some_and(|session| {
+            session.state() != BgpState::Established && !session.error.is_empty()
+        });
         let is_late = self.should_connect(node, peer)
             && self.is_overdue(node, Some(Expected::Session(peer.name.clone())));
         (has_failed || is_late).then(|| {

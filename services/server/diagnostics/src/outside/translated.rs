@@ -1,11 +1,12 @@
 //! Explains a node's report that another program's NAT rules change a pod's source address.
 
 use super::OutsideView;
+use berth_conventions::reason::Reason;
 use berth_domain::row::Node;
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-const REASONS: [&str; 2] = ["SourceTranslated", "SourceTranslatedAsAllowed"];
+const REASONS: [Reason; 2] = [Reason::SourceTranslated, Reason::SourceTranslatedAsAllowed];
 
 impl OutsideView<'_> {
     /// Checks whether the node has reported that another program's NAT rules change this pod
@@ -21,7 +22,7 @@ impl OutsideView<'_> {
                 .message
                 .split(' ')
                 .find_map(|word| word.parse::<IpNet>().ok());
-            REASONS.contains(&candidate.reason.as_str())
+            REASONS.contains(&Reason::named(&candidate.reason))
                 && subnet.is_some_and(|subnet| subnet.contains(&address))
         })?;
         Some(format!(

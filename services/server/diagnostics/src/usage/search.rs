@@ -6,6 +6,7 @@ use berth_domain::address::parse;
 use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::row::{Allocation, Node, Phase};
 use berth_proto::v1;
+use berth_proto::v1::MatchKind;
 use berthd_facts::Facts;
 use berthd_replica::history::Words;
 use ipnet::IpNet;
@@ -52,7 +53,7 @@ pub fn matches(
         .filter(|entry| has_none(&entry.pod))
         .map(|entry| (entry.pod.to_string(), entry.wait.why));
     search.add(
-        "pod",
+        MatchKind::Pod,
         &mut waiting.filter(|(name, _)| words.are_in(&[name])),
     );
     v1::ListMatchesResponse {
@@ -62,7 +63,7 @@ pub fn matches(
 }
 
 impl Search<'_> {
-    fn add(&mut self, kind: &str, found: &mut dyn Iterator<Item = (String, String)>) {
+    fn add(&mut self, kind: MatchKind, found: &mut dyn Iterator<Item = (String, String)>) {
         let shown = found.take(MATCHES_MAX).map(|(name, detail)| v1::Match {
             kind: kind.into(),
             name,
@@ -88,7 +89,10 @@ impl Search<'_> {
             ),
             (None, None) => "outside every subnet".into(),
         };
-        self.add("address", &mut [(address.to_string(), detail)].into_iter());
+        self.add(
+            MatchKind::Address,
+            &mut [(address.to_string(), detail)].into_iter(),
+        );
     }
 
     fn network(&mut self, network: IpNet) {
@@ -102,7 +106,7 @@ impl Search<'_> {
                 .find(|part| network.contains(part) && cidr.contains(part))?;
             Some((part.to_string(), format!("in {}", row.name)))
         });
-        self.add("cidr", &mut common);
+        self.add(MatchKind::Cidr, &mut common);
     }
 
     /// Adds the ENIs and outside hosts that have this MAC address. Its digits may be separated by
@@ -117,13 +121,16 @@ impl Search<'_> {
         let enis = ledger
             .enis()
             .filter_map(|row| Some((row.id.as_ref()?.to_string(), row.mac.as_ref()?.to_string())));
-        self.add("eni", &mut enis.filter(|(_, mac)| digits(mac) == wanted));
+        self.add(
+            MatchKind::Eni,
+            &mut enis.filter(|(_, mac)| digits(mac) == wanted),
+        );
         let hosts = ledger
             .vswitches()
             .flat_map(|row| ledger.answered_addresses(row.id))
             .filter(|(_, mac)| digits(&mac.to_string()) == wanted);
         self.add(
-            "address",
+            MatchKind::Address,
             &mut hosts.map(|(at, mac)| {
                 (
                     at.to_string(),
@@ -143,7 +150,7 @@ impl Search<'_> {
                 .map(|tag| format!("{}={}", tag.key, tag.value));
             (row.name.to_string(), joined(cidrs.chain(tags)))
         });
-        self.add("vswitch", &mut vswitches.filter(has_words));
+        self.add(MatchKind::VSwitch, &mut vswitches.filter(has_words));
         let reservations = self
             .ledger
             .vswitches()
@@ -157,7 +164,7 @@ impl Search<'_> {
                     ),
                 )
             });
-        self.add("address", &mut reservations.filter(has_words));
+        self.add(MatchKind::Address, &mut reservations.filter(has_words));
     }
 
     fn names(&mut self, words: &Words) {
@@ -166,18 +173,21 @@ impl Search<'_> {
             .nodes()
             .filter(|row| words.are_in(&[row.name.as_str(), row.identity.as_str()]));
         self.add(
-            "node",
+            MatchKind::Node,
             &mut nodes.map(|row| (row.name.to_string(), format!("zone {}", row.zone))),
         );
         let enis = ledger
             .enis()
             .filter_map(|row| Some((row.id.as_ref()?.to_string(), row.primary.to_string())));
-        self.add("eni", &mut enis.filter(|(id, _)| words.are_in(&[id])));
+        self.add(
+            MatchKind::Eni,
+            &mut enis.filter(|(id, _)| words.are_in(&[id])),
+        );
         let claims = ledger
             .claims()
             .filter(|row| words.are_in(&[&row.name.to_string()]));
         self.add(
-            "claim",
+            MatchKind::Claim,
             &mut claims.map(|row| (row.name.to_string(), joined(&row.addresses))),
         );
         let mut pods = allocations(ledger)
@@ -186,7 +196,7 @@ impl Search<'_> {
                 let name = format!("{}/{}/{}", row.key.cluster, row.pod.namespace, row.pod.name);
                 (name, format!("{} on {}", joined(&row.addresses), node.name))
             });
-        self.add("pod", &mut pods);
+        self.add(MatchKind::Pod, &mut pods);
     }
 }
 

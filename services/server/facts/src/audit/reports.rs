@@ -46,9 +46,3 @@ pub struct PodKey {
     pub namespace: Namespace,
     pub name: PodName,
 }
-
-/// Returns true if the text in `PodFact.unconfined` indicates that the pod has its own network
-/// stack. The API guarantees that the text contains "virtual machine" in that case.
-pub fn has_own_kernel(unconfined: &str) -> bool {
-    unconfined.contains("virtual machine")
-}

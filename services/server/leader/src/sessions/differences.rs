@@ -6,8 +6,8 @@ use crate::wall_clock::now_wall_ms;
 use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, EniId, Generation, NodeName, SessionEpoch};
 use berth_domain::row::{Allocation, VSwitch};
+use berth_proto::unconfined::is_virtual_machine;
 use berthd_allocator::sessions::{Difference, MissingEnis};
-use berthd_facts::audit::has_own_kernel;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl NodeSessions {
     fn may_have_own_kernel(&self, row: &Allocation) -> bool {
         let facts = self.reads.facts();
         match facts.last_known_pod(&row.key.cluster, &row.pod) {
-            Some(fact) => has_own_kernel(&fact.unconfined),
+            Some(fact) => is_virtual_machine(&fact.unconfined),
             None => facts.may_predate(&row.key.cluster, row.bound_wall_ms, now_wall_ms()),
         }
     }

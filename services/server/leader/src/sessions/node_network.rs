@@ -2,6 +2,7 @@
 //! reach it) is stored in the ledger, and network problems are kept in memory.
 
 use super::NodeSessions;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeEndpoint};
 use berth_domain::id::{MacAddress, NodeId, NodeName, Principal, Revision, SessionEpoch};
@@ -182,7 +183,8 @@ impl NodeSessions {
         // NetworkPolicy rules yet. Such a pod was created after the operator's last report, and
         // gets its rules with the next report.
         problems.retain(|problem| {
-            problem.reason != "PodClosed" || !self.reads.facts().is_operator_restarting()
+            Reason::named(&problem.reason) != Reason::PodClosed
+                || !self.reads.facts().is_operator_restarting()
         });
         problems
     }

@@ -5,7 +5,10 @@
 use super::holders::{Holders, distance_ms};
 use super::{NodeFlows, Record, gaps};
 use berth_domain::address::octets;
-use berth_proto::v1::{Callers, Candidate, FlowGap, FlowSelector, FlowStage, HistoryGap, Holding};
+use berth_proto::v1::{
+    Callers, Candidate, FlowGap, FlowGapCause, FlowSelector, FlowStage, HistoryGap,
+    HistoryGapCause, Holding, HoldingKind,
+};
 use std::collections::HashSet;
 use std::net::IpAddr;
 
@@ -126,7 +129,7 @@ impl Sighting {
     ) -> Callers {
         suspects.sort_by_key(|suspect| {
             (
-                suspect.holding.kind != "node",
+                suspect.holding.kind() != HoldingKind::Node,
                 !suspect.has_called,
                 &suspect.holding.namespace,
                 &suspect.holding.pod,
@@ -135,11 +138,12 @@ impl Sighting {
         suspects.dedup_by_key(|suspect| suspect.holding);
         let count = suspects.len();
         let is_lost = lost.iter().any(|gap| {
-            gap.cause == "recovery" && self.overlaps(gap.from_wall_ms, gap.until_wall_ms)
+            gap.cause() == HistoryGapCause::Recovery
+                && self.overlaps(gap.from_wall_ms, gap.until_wall_ms)
         });
         let candidate = |suspect: Suspect<'_>| {
             let holding = suspect.holding;
-            let is_holder = holding.kind == "node"
+            let is_holder = holding.kind() == HoldingKind::Node
                 && distance_ms(holding, self.from_wall_ms, self.until_wall_ms) == 0;
             Candidate {
                 holding: Some(holding.clone()),
@@ -167,7 +171,7 @@ impl NodeView {
                     .holders
                     .of(*address)
                     .iter()
-                    .any(|holding| holding.kind == "node")
+                    .any(|holding| holding.kind() == HoldingKind::Node)
         };
         let node_addresses = self
             .holders
@@ -193,10 +197,10 @@ impl NodeView {
 
     /// Returns the gaps in the node's flow records that could hide the observed connection.
     fn gaps(&self, sighting: &Sighting) -> Vec<FlowGap> {
-        let hides = |gap: &&FlowGap| match gap.cause.as_str() {
+        let hides = |gap: &&FlowGap| match gap.cause() {
             _ if !sighting.can_use_flow_records() => false,
-            gaps::DENIALS_FULL => false,
-            gaps::OPEN_UNKNOWN if sighting.is_start => false,
+            FlowGapCause::DenialsFull => false,
+            FlowGapCause::OpenUnknown if sighting.is_start => false,
             _ => sighting.overlaps(gap.from_wall_ms, gap.until_wall_ms),
         };
         self.flows.gaps.iter().filter(hides).cloned().collect()
@@ -214,7 +218,7 @@ impl NodeView {
         node: &'a Holding,
         selector: Option<usize>,
     ) -> (Vec<Suspect<'a>>, Vec<FlowGap>) {
-        let is_block = node.kind == "claim";
+        let is_block = node.kind() == HoldingKind::Claim;
         // Ignore the node's own probes. It pings its router from an egress claim's address, to
         // check that the network accepts that address.
         let is_probe = |record: &Record| is_block && record.source == sighting.address;
@@ -227,7 +231,8 @@ impl NodeView {
         let mut holdings: Vec<&Holding> = Vec::new();
         for record in &records {
             let holders = self.holders.during(record.source, record);
-            let mut callers = Vec::from_iter(holders.filter(|holding| holding.kind == "pod"));
+            let mut callers =
+                Vec::from_iter(holders.filter(|holding| holding.kind() == HoldingKind::Pod));
             if callers.is_empty() {
                 if is_block {
                     // Only pods use an egress port block, so this unidentified connection may be
@@ -241,7 +246,7 @@ impl NodeView {
                 if record.seen_as.is_some()
                     && self.holders.during(record.source, record).next().is_none()
                 {
-                    gaps.push(gaps::during(gaps::UNNAMED, &node.node, record));
+                    gaps.push(gaps::during(FlowGapCause::Unnamed, &node.node, record));
                 }
             }
             callers.retain(|caller| {
@@ -253,7 +258,7 @@ impl NodeView {
         let coarse = records
             .iter()
             .find(|record| record.is_coarse && record.open == 0 && called > 1);
-        gaps.extend(coarse.map(|record| gaps::during(gaps::COARSE, &node.node, record)));
+        gaps.extend(coarse.map(|record| gaps::during(FlowGapCause::Coarse, &node.node, record)));
         // If the flow records are incomplete or none of them matches, no pod can be ruled out. So
         // add every pod whose traffic gets the observed source address. A lack of matching records
         // only means that the observation has a wrong time or peer.
@@ -266,7 +271,7 @@ impl NodeView {
                 }
             };
             let pods = self.holders.all().filter(|holding| {
-                holding.kind == "pod"
+                holding.kind() == HoldingKind::Pod
                     && holding.address.contains(':') == sighting.address.is_ipv6()
                     && sighting.is_near(holding)
                     && is_translated(holding)

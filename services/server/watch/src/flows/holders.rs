@@ -2,7 +2,7 @@
 
 use super::{CLOCKS_DIFFER_MS, Record};
 use berth_domain::address::octets;
-use berth_proto::v1::{AddressChange, Holding, is_egress_claim};
+use berth_proto::v1::{AddressChange, Holding, HoldingKind, is_egress_claim};
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
@@ -23,8 +23,8 @@ impl FromIterator<Holding> for Holders {
     fn from_iter<I: IntoIterator<Item = Holding>>(holdings: I) -> Self {
         let mut all = Self::default();
         for holding in holdings {
-            let sends =
-                ["pod", "node"].contains(&holding.kind.as_str()) || is_egress_claim(&holding.claim);
+            let sends = matches!(holding.kind(), HoldingKind::Pod | HoldingKind::Node)
+                || is_egress_claim(&holding.claim);
             if sends && let Ok(address) = holding.address.parse() {
                 all.0.entry(address).or_default().push(holding);
             }

@@ -5,7 +5,10 @@ use super::holders::{Holders, distance_ms};
 use super::verdicts::{Counts, Stages, Tally};
 use super::{NodeFlows, Record, gaps};
 use berth_domain::address::AddressRange;
-use berth_proto::v1::{Flow, FlowEnd, FlowGap, FlowStage, Holding, ListFlowsRequest};
+use berth_proto::v1::{
+    Flow, FlowEnd, FlowEndKind, FlowGap, FlowGapCause, FlowStage, FlowVerdict, Holding,
+    HoldingKind, ListFlowsRequest,
+};
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -85,7 +88,7 @@ pub fn flows(
         for record in &answer.records {
             let pair = summary.add(record, &answer.node, holders);
             if pair.ends().iter().any(|end| end.holder == Holder::Mixed) && wanted.has(&pair) {
-                coarse.insert(gaps::during(gaps::COARSE, &answer.node, record));
+                coarse.insert(gaps::during(FlowGapCause::Coarse, &answer.node, record));
             }
         }
     }
@@ -93,7 +96,8 @@ pub fn flows(
     let mut sums: HashMap<Flow, Tally> = HashMap::new();
     for (pair, counts) in summary.pairs.iter().filter(|(pair, _)| wanted.has(pair)) {
         for (verdict, tally) in summary.verdicts(pair, counts) {
-            let is_asked = !request.denied || ["denied", "audited"].contains(&verdict);
+            let is_asked =
+                !request.denied || matches!(verdict, FlowVerdict::Denied | FlowVerdict::Audited);
             if is_asked
                 && !tally.is_empty()
                 && let Some(verdict) = summary.unless_stale(pair, verdict, tally)
@@ -151,7 +155,8 @@ impl<'a> Summary<'a> {
                 .min_by_key(|holding| distance_ms(holding, last_ms, last_ms));
             let holder = match nearest {
                 Some(holding)
-                    if holding.kind == "pod" && self.mixed.contains(&end_key(address, record)) =>
+                    if holding.kind() == HoldingKind::Pod
+                        && self.mixed.contains(&end_key(address, record)) =>
                 {
                     Holder::Mixed
                 }
@@ -169,7 +174,7 @@ impl<'a> Summary<'a> {
             port: record.port,
         };
         let may_be_denied = record.stage == FlowStage::Sent
-            && self.has_gap(node, |gap| gap.cause == gaps::DENIALS_FULL);
+            && self.has_gap(node, |gap| gap.cause() == FlowGapCause::DenialsFull);
         let counts = self.pairs.entry(pair).or_default();
         if pair.destination.pod_node() == Some(node) && !may_be_denied {
             counts.arrived.add(record);
@@ -240,7 +245,7 @@ impl<'a> Summary<'a> {
         } else {
             visible.destination
         };
-        let has_gap = matches!(poorer.holder, Holder::Known(holding) if self.has_gap(&holding.node, |gap| gap.cause != gaps::OPEN_UNKNOWN));
+        let has_gap = matches!(poorer.holder, Holder::Known(holding) if self.has_gap(&holding.node, |gap| gap.cause() != FlowGapCause::OpenUnknown));
         if has_gap && sent != arrived.calls() {
             return None;
         }
@@ -251,10 +256,11 @@ impl<'a> Summary<'a> {
         shares.or_else(|| (callers.len() == 1).then(|| vec![arrived]))
     }
 
-    fn verdicts(&self, pair: &Pair<'_>, counts: &Counts<'_>) -> [(&'static str, Tally); 4] {
+    fn verdicts(&self, pair: &Pair<'_>, counts: &Counts<'_>) -> [(FlowVerdict, Tally); 4] {
         let node = pair.destination.pod_node();
-        let hides_calls =
-            |gap: &FlowGap| gap.cause != gaps::OPEN_UNKNOWN && overlaps(gap, counts.sent());
+        let hides_calls = |gap: &FlowGap| {
+            gap.cause() != FlowGapCause::OpenUnknown && overlaps(gap, counts.sent())
+        };
         let is_guarded = node.is_some() || pair.destination.holder == Holder::Mixed;
         counts.verdicts(
             is_guarded,
@@ -273,9 +279,9 @@ impl<'a> Summary<'a> {
     fn unless_stale(
         &self,
         pair: &Pair<'a>,
-        mut verdict: &'static str,
+        mut verdict: FlowVerdict,
         tally: Tally,
-    ) -> Option<&'static str> {
+    ) -> Option<FlowVerdict> {
         let counts = self.pairs.get(pair)?;
         let is_only_open = tally.calls == 0 && tally.open > 0 && pair.seen_as.is_none();
         for end in pair.ends() {
@@ -287,8 +293,10 @@ impl<'a> Summary<'a> {
                 if tally.first_wall_ms <= pod.from_wall_ms {
                     return None;
                 }
-                if verdict == "allowed" && !self.has_gap(node, |gap| overlaps(gap, tally)) {
-                    verdict = "unknown";
+                if verdict == FlowVerdict::Allowed
+                    && !self.has_gap(node, |gap| overlaps(gap, tally))
+                {
+                    verdict = FlowVerdict::Unknown;
                 }
             }
         }
@@ -322,7 +330,7 @@ fn overlaps(gap: &FlowGap, tally: Tally) -> bool {
 impl<'a> End<'a> {
     fn pod_node(self) -> Option<&'a str> {
         match self.holder {
-            Holder::Known(holding) if holding.kind == "pod" => Some(&holding.node),
+            Holder::Known(holding) if holding.kind() == HoldingKind::Pod => Some(&holding.node),
             _ => None,
         }
     }
@@ -334,7 +342,7 @@ impl<'a> Pair<'a> {
     }
 
     /// Builds the `Flow` message for this pair. The caller fills in its counts and times.
-    fn flow(&self, verdict: &str, by_workload: bool) -> Flow {
+    fn flow(&self, verdict: FlowVerdict, by_workload: bool) -> Flow {
         let [source, destination] = self.ends().map(|end| Some(named(end, by_workload)));
         let seen_as = self.seen_as.filter(|_| !by_workload);
         Flow {
@@ -342,7 +350,7 @@ impl<'a> Pair<'a> {
             destination,
             protocol: self.protocol.to_owned(),
             port: self.port,
-            verdict: verdict.to_owned(),
+            verdict: verdict.into(),
             seen_as: seen_as
                 .map(|end| end.address.to_string())
                 .unwrap_or_default(),
@@ -352,7 +360,7 @@ impl<'a> Pair<'a> {
 }
 
 fn named(end: End<'_>, by_workload: bool) -> FlowEnd {
-    let bare = |kind: &str, node: &str| FlowEnd {
+    let bare = |kind: FlowEndKind, node: &str| FlowEnd {
         address: end.address.to_string(),
         kind: kind.into(),
         node: node.into(),
@@ -360,9 +368,9 @@ fn named(end: End<'_>, by_workload: bool) -> FlowEnd {
     };
     let holding = match end.holder {
         Holder::Known(holding) => holding,
-        Holder::Outside => return bare("outside", ""),
-        Holder::Gateway(node) => return bare("node", node),
-        Holder::Mixed => return bare("pod", ""),
+        Holder::Outside => return bare(FlowEndKind::Outside, ""),
+        Holder::Gateway(node) => return bare(FlowEndKind::Node, node),
+        Holder::Mixed => return bare(FlowEndKind::Pod, ""),
     };
     let mut end = FlowEnd {
         address: holding.address.clone(),

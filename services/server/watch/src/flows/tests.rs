@@ -3,7 +3,7 @@
 use super::callers::{NodeView, Sighting};
 use super::holders::Holders;
 use super::{NodeFlows, Record, gaps, summary};
-use berth_proto::v1::{FlowGap, FlowStage, Holding, ListFlowsRequest};
+use berth_proto::v1::{FlowGap, FlowGapCause, FlowStage, Holding, ListFlowsRequest};
 use std::collections::HashSet;
 use std::net::IpAddr;
 
@@ -72,7 +72,7 @@ fn open(source: u8, destination: u8, second: u64) -> Record {
     }
 }
 
-fn gap(cause: &str, until_second: u64) -> FlowGap {
+fn gap(cause: FlowGapCause, until_second: u64) -> FlowGap {
     FlowGap {
         cause: cause.into(),
         until_wall_ms: until_second * 1_000,
@@ -139,7 +139,7 @@ fn a_call_counts_once_with_its_verdict() {
         ["web1 denied 5"]
     );
     let mut both = answers(vec![calls(Passed, 5)], vec![calls(Passed, 3)]);
-    both[1].gaps.push(gap(gaps::NOT_RECORDED, 60));
+    both[1].gaps.push(gap(FlowGapCause::NotRecorded, 60));
     assert_eq!(lines(&both, false), ["web1 allowed 3", "web1 unknown 2"]);
     assert_eq!(lines(&both[..1], false), ["web1 unknown 5"]);
 }
@@ -276,17 +276,17 @@ fn one_caller_is_named_only_without_doubt() {
     let call = |source: &u8| record(*source, OUTSIDE, FlowStage::Passed, 1, 50);
     let names =
         |sources: &[u8], gap| candidates(sources.iter().map(call).collect(), vec![gap], false);
-    let earlier = || gap(gaps::NOT_RECORDED, 40);
+    let earlier = || gap(FlowGapCause::NotRecorded, 40);
     assert_eq!(names(&[2], earlier()), "web1");
     assert_eq!(names(&[2, 1], earlier()), "web0?|web1?");
     assert_eq!(names(&[2, NODE], earlier()), "node|web1?");
     assert_eq!(names(&[NODE], earlier()), "node");
     assert_eq!(names(&[], earlier()), "node|web0?|web1?");
     for cause in [
-        gaps::NOT_RECORDED,
-        gaps::CLOCK,
-        gaps::OPEN_UNKNOWN,
-        gaps::CUT,
+        FlowGapCause::NotRecorded,
+        FlowGapCause::Clock,
+        FlowGapCause::OpenUnknown,
+        FlowGapCause::Cut,
     ] {
         assert_eq!(names(&[2], gap(cause, 49)), "node|web1?|web0?", "{cause}");
     }
@@ -318,7 +318,7 @@ fn only_pods_are_behind_an_egress_claim() {
 fn many_gaps_become_one() {
     let silent = (0..2_000).map(|number| FlowGap {
         nodes: vec![format!("n{number:04}")],
-        cause: gaps::NO_ANSWER.into(),
+        cause: FlowGapCause::NoAnswer.into(),
         ..FlowGap::default()
     });
     let [gap] = &gaps::with_messages(silent)[..] else {

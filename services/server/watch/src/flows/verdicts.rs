@@ -2,7 +2,7 @@
 //! the counts of the nodes that they passed. This module does no I/O.
 
 use super::{CLOCKS_DIFFER_MS, Record};
-use berth_proto::v1::FlowStage;
+use berth_proto::v1::{FlowStage, FlowVerdict};
 use std::collections::HashMap;
 
 /// The sum of several flow records.
@@ -171,7 +171,7 @@ impl Counts<'_> {
     /// Returns the counts of allowed, unknown, denied and audited connections. `is_guarded` is true
     /// if the destination is a pod, so that its node makes the final decision. `has_gap` is true if
     /// that node may have missed connections.
-    pub fn verdicts(&self, is_guarded: bool, has_gap: bool) -> [(&'static str, Tally); 4] {
+    pub fn verdicts(&self, is_guarded: bool, has_gap: bool) -> [(FlowVerdict, Tally); 4] {
         let sent = self.sent();
         let mut allowed = self.arrived.admitted();
         let mut unknown = Tally::default();
@@ -200,10 +200,10 @@ impl Counts<'_> {
             audited.open = std::mem::take(passed).open;
         }
         [
-            ("allowed", allowed),
-            ("unknown", unknown),
-            ("denied", denied),
-            ("audited", audited),
+            (FlowVerdict::Allowed, allowed),
+            (FlowVerdict::Unknown, unknown),
+            (FlowVerdict::Denied, denied),
+            (FlowVerdict::Audited, audited),
         ]
     }
 }

@@ -1,8 +1,8 @@
 //! Determines whether a pod's NetworkPolicies are really enforced, based on the cluster's policy
 //! mode and the nodes' reports.
 
+use super::NetworkPolicies;
 use super::nodes::Status;
-use super::{NetworkPolicies, lock};
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{Namespace, NodeName, PodName};
@@ -55,7 +55,7 @@ impl NetworkPolicies {
         let ledger = self.0.reads.read_stale(|ledger, _| ledger.clone()).await?;
         let shared = Arc::clone(&self.0);
         let result = tokio::task::spawn_blocking(move || {
-            let nodes = lock(&shared.nodes).statuses(Instant::now());
+            let nodes = shared.nodes.lock().statuses(Instant::now());
             query(&ledger, &nodes)
         });
         result.await.map_err(|_| Failure::Unavailable {

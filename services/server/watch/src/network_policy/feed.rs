@@ -4,10 +4,10 @@
 //! It only works while some node watches its rules, or may still have rules that allow traffic from
 //! particular pod addresses.
 
+use super::Shared;
 use super::addresses::Reload;
 use super::hub::Hub;
 use super::stale_peers::StalePeers;
-use super::{Shared, lock};
 use berth_policy::WatcherId;
 use berthd_replica::feed::Applied;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ struct Feed<'a> {
 /// them. Runs until the task is aborted.
 pub(super) async fn run(shared: Arc<Shared>, sender: Sender<Applied>) {
     loop {
-        while lock(&shared.hub).is_idle() {
+        while shared.hub.lock().is_idle() {
             shared.wake.notified().await;
         }
         shared
@@ -87,15 +87,15 @@ pub(super) async fn run(shared: Arc<Shared>, sender: Sender<Applied>) {
             needs_check: false,
             round: Vec::new(),
         };
-        while !lock(&shared.hub).is_idle() {
+        while !shared.hub.lock().is_idle() {
             feed.reload().await;
             let next = feed.step();
             feed.check_held_peers().await;
             feed.wait(next).await;
         }
         shared.reads.facts().stop_policy_journal();
-        lock(&shared.hub).forget();
-        lock(&shared.reuses).clear();
+        shared.hub.lock().forget();
+        shared.reuses.lock().clear();
     }
 }
 
@@ -113,7 +113,7 @@ impl Feed<'_> {
             .read_stale(|ledger, _| ledger.clone())
             .await
         {
-            let mut hub = lock(&self.shared.hub);
+            let mut hub = self.shared.hub.lock();
             if hub.load(&ledger, Instant::now()) {
                 self.shared.reads.facts().repeat_policy_lists();
             }
@@ -132,7 +132,7 @@ impl Feed<'_> {
         if std::mem::take(&mut self.needs_check)
             && let Ok(ledger) = reads.read_stale(|ledger, _| ledger.clone()).await
         {
-            lock(&self.shared.hub).check_held_peers(&ledger);
+            self.shared.hub.lock().check_held_peers(&ledger);
         }
     }
 
@@ -145,7 +145,7 @@ impl Feed<'_> {
             self.shared.reads.facts().set_stale_peers(addresses);
         }
         let reuses = hub.reuses(now);
-        let mut known = lock(&self.shared.reuses);
+        let mut known = self.shared.reuses.lock();
         reuses.difference(&known).for_each(|reuse| warn!("{reuse}"));
         *known = reuses;
         self.next_review =
@@ -157,7 +157,7 @@ impl Feed<'_> {
     fn step(&mut self) -> Instant {
         let facts = self.shared.reads.facts();
         let now = Instant::now();
-        let mut hub = lock(&self.shared.hub);
+        let mut hub = self.shared.hub.lock();
         if self.shared.reads.role().leads() {
             self.needs_reload |= !hub.stale_peers.has_taken_over();
         } else {
@@ -244,7 +244,7 @@ impl Feed<'_> {
             return;
         }
         tokio::select! {
-            entry = self.applied.recv() => self.follow(&mut lock(&self.shared.hub), entry.ok()),
+            entry = self.applied.recv() => self.follow(&mut self.shared.hub.lock(), entry.ok()),
             () = self.shared.wake.notified() => {}
             () = sleep_until(until) => {}
         }

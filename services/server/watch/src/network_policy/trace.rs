@@ -1,10 +1,10 @@
 //! Implements `berthctl trace`. It resolves both ends of a connection from the ledger and the
 //! reported Kubernetes state, and evaluates the NetworkPolicies for it.
 
+use super::NetworkPolicies;
 use super::addresses::binding;
 use super::enforcement::{Enforcement, other_network_note};
 use super::service::{self, Frontend};
-use super::{NetworkPolicies, lock};
 use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Allocation;
@@ -63,7 +63,7 @@ impl NetworkPolicies {
         let ledger = self.0.reads.read(|ledger| ledger.clone()).await?;
         let facts = self.0.reads.facts();
         let list = choose_cluster(facts.policy_lists(), query.cluster.as_ref())?;
-        let nodes = lock(&self.0.nodes).statuses(Instant::now());
+        let nodes = self.0.nodes.lock().statuses(Instant::now());
         let enforcement = Enforcement {
             list: &list,
             ledger: &ledger,

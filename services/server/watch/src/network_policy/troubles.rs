@@ -1,8 +1,8 @@
 //! Reports, for each NetworkPolicy, where it is not enforced and why.
 
+use super::NetworkPolicies;
 use super::enforcement::{Enforcement, Gap, SETTLE_MS, UNCHOSEN};
 use super::nodes::Status;
-use super::{NetworkPolicies, lock};
 use berth_conventions::reason::Reason;
 use berth_domain::id::{Namespace, PodName};
 use berth_policy::{Direction, ENTRIES_MAX, Pod, Policy};
@@ -29,7 +29,7 @@ impl NetworkPolicies {
     /// Returns one problem for each node that still applies a previous pod's NetworkPolicy
     /// permissions to an address that a new pod now has. The message names the first such address.
     fn node_troubles(&self) -> Vec<Trouble> {
-        let reuses = lock(&self.0.reuses);
+        let reuses = self.0.reuses.lock();
         let mut firsts = Vec::from_iter(reuses.iter());
         firsts.dedup_by(|next, kept| next.node == kept.node);
         let troubles = firsts.into_iter().map(|reuse| Trouble {

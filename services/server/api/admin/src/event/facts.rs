@@ -6,6 +6,7 @@ use berth_domain::event::EventGroup;
 use berth_domain::id::{AttachmentKey, ClaimId, NodeId, PodIdentity, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Change, Claim, ClaimState};
 use berth_proto::v1;
+use berth_proto::v1::HoldingKind;
 use berthd_replica::history::holdings::{Holder, workload_of};
 use berthd_replica::history::vswitch_of;
 use std::net::IpAddr;
@@ -23,10 +24,10 @@ pub(crate) fn of_holder(holder: &Holder, names: &Names) -> v1::Holding {
         facts.workload = workload_of(pod, holder.owners()).into();
     }
     facts.kind = String::from(match holder {
-        Holder::Pod(..) => "pod",
-        Holder::Claim(_) => "claim",
-        Holder::Reservation { .. } => "reservation",
-        Holder::Node(_) => "node",
+        Holder::Pod(..) => HoldingKind::Pod,
+        Holder::Claim(_) => HoldingKind::Claim,
+        Holder::Reservation { .. } => HoldingKind::Reservation,
+        Holder::Node(_) => HoldingKind::Node,
     });
     if let Holder::Reservation { owner, .. } = holder {
         facts.owner = owner.to_string();

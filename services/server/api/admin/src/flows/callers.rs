@@ -9,6 +9,7 @@ use berth_domain::address::NetworkKind;
 use berth_domain::id::{NodeName, VSwitchId};
 use berth_domain::row::VSwitch;
 use berth_proto::v1;
+use berth_proto::v1::{FlowGapCause, HoldingKind};
 use berthd_allocator::sessions::Expected;
 use berthd_api::grpc::decode::{self, Decoded, invalid, name};
 use berthd_api::grpc::principal::Caller;
@@ -87,7 +88,9 @@ pub(super) async fn list(
     }
     let nodes_of = |sighting: &Sighting| {
         let all = owners.of(sighting.address).iter();
-        Vec::from_iter(all.filter(|holding| holding.kind == "node" && sighting.is_near(holding)))
+        Vec::from_iter(
+            all.filter(|holding| holding.kind() == HoldingKind::Node && sighting.is_near(holding)),
+        )
     };
     let mut by_node: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (place, sighting) in sightings.iter().enumerate() {
@@ -221,14 +224,14 @@ async fn query_node(
         };
         view.flows = service.flow_agents.ask(node, &query).await;
         if let [gap] = &mut view.flows.gaps[..]
-            && gap.cause == gaps::NO_ANSWER
+            && gap.cause() == FlowGapCause::NoAnswer
         {
             let node = name("node", node, NodeName::parse_lenient)?;
             if service
                 .read_ledger(true, move |ledger| ledger.node_named(&node).is_none())
                 .await?
             {
-                gap.cause = gaps::REMOVED.into();
+                gap.cause = FlowGapCause::Removed.into();
             }
         }
     }

@@ -2,7 +2,8 @@
 //! export them.
 
 use super::{AdminService, calling_node, listing};
-use berth_proto::{flow_gap, v1};
+use berth_proto::v1;
+use berth_proto::v1::FlowGapCause;
 use berthd_api::grpc::principal::Caller;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
@@ -44,7 +45,7 @@ pub(super) async fn list(
             nodes: vec![node],
             from_wall_ms: request.from_wall_ms,
             until_wall_ms: oldest_wall_ms,
-            cause: flow_gap::NOT_EXPORTED.into(),
+            cause: FlowGapCause::NotExported.into(),
             missed: 0,
         });
     }

@@ -7,6 +7,7 @@ use berth_domain::address::{AddressRange, merge, octets};
 use berth_domain::id::NodeName;
 use berth_domain::outcome::Refusal;
 use berth_proto::v1;
+use berth_proto::v1::{FlowGapCause, HistoryGapCause, HoldingKind};
 use berthd_api::grpc::decode::{self, Decoded, invalid, optional_name};
 use berthd_api::grpc::principal::Caller;
 use berthd_leader::wall_clock::{date, now_wall_ms};
@@ -166,7 +167,7 @@ async fn nodes(service: &AdminService, request: &v1::ListFlowsRequest) -> Result
         nodes: vec![name.to_string()],
         from_wall_ms: request.from_wall_ms,
         until_wall_ms: request.until_wall_ms.min(wall_ms),
-        cause: gaps::REMOVED.into(),
+        cause: FlowGapCause::Removed.into(),
         ..Default::default()
     }));
     Ok(Nodes { present, removed })
@@ -255,19 +256,19 @@ fn across_nat(
     let mut destinations = BTreeSet::new();
     for answer in answers {
         for record in &answer.records {
-            let node_of = |address, kind: &str| {
+            let node_of = |address, kind| {
                 Some(
                     &known
                         .during(address, record)
-                        .find(|holding| holding.kind == kind)?
+                        .find(|holding| holding.kind() == kind)?
                         .node,
                 )
             };
             let relay = match record.seen_as {
                 Some(_) => Some(&answer.node),
-                None => node_of(record.source, "node").filter(|_| first.denied),
+                None => node_of(record.source, HoldingKind::Node).filter(|_| first.denied),
             };
-            if let Some((relay, node)) = relay.zip(node_of(record.destination, "pod"))
+            if let Some((relay, node)) = relay.zip(node_of(record.destination, HoldingKind::Pod))
                 && relay != node
             {
                 nodes.extend([relay.clone(), node.clone()]);
@@ -385,7 +386,7 @@ async fn drop_gaps_without_pods(
 ) -> Result<Vec<v1::FlowGap>, Failure> {
     let mut kept = Vec::new();
     for (place, gap) in gaps.into_iter().enumerate() {
-        if [gaps::NOT_RECORDED, gaps::OPEN_UNKNOWN].contains(&gap.cause.as_str())
+        if [FlowGapCause::NotRecorded, FlowGapCause::OpenUnknown].contains(&gap.cause())
             && place < CHECKED_GAPS_MAX
         {
             let listing = v1::ListHoldingsRequest {
@@ -396,7 +397,10 @@ async fn drop_gaps_without_pods(
                 ..Default::default()
             };
             let page = holdings::list(service, caller, listing.clone()).await?;
-            let is_whole = page.gaps.iter().all(|lost| lost.cause == "creation");
+            let is_whole = page
+                .gaps
+                .iter()
+                .all(|lost| lost.cause() == HistoryGapCause::Creation);
             if is_whole
                 && page.holdings.is_empty()
                 && page.next_page_token.is_empty()
@@ -422,7 +426,7 @@ fn truncate_flows(flows: &mut Vec<v1::Flow>) -> Option<v1::FlowGap> {
     Some(v1::FlowGap {
         from_wall_ms: lost.iter().map(|flow| flow.first_wall_ms).min()?,
         until_wall_ms: lost.first()?.last_wall_ms,
-        cause: gaps::CUT.into(),
+        cause: FlowGapCause::Cut.into(),
         missed: lost
             .iter()
             .map(|flow| flow.calls)

@@ -5,6 +5,7 @@ use crate::names;
 use berth_domain::id::{ClaimName, NodeId, Revision};
 use berth_domain::row::{Change, Claim, PortBlock, PortRange};
 use berth_proto::v1;
+use berth_proto::v1::HoldingKind;
 use berthd_api::grpc::decode;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::{Query, Subject};
@@ -56,7 +57,7 @@ impl PortBlocks {
             let claims = owners
                 .of(address)
                 .iter()
-                .filter(|holding| holding.kind == "claim");
+                .filter(|holding| holding.kind() == HoldingKind::Claim);
             for claim in
                 BTreeMap::from_iter(claims.map(|holding| (&holding.claim, holding))).into_values()
             {

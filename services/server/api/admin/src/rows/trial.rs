@@ -5,6 +5,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, Header, ImportStep, Proposal};
 use berth_domain::id::{ClaimName, VSwitchId};
 use berth_proto::v1;
+use berth_proto::v1::RowAction;
 use berthd_api::grpc::decode::Decoded;
 use berthd_leader::{Clearance, return_command};
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,12 +135,12 @@ impl Trial {
     pub fn response(&self) -> v1::ImportRowsResponse {
         let result = |(row, action): (&u32, &Action)| {
             let (action, cause) = match action {
-                Action::Create => ("create", ""),
-                Action::Change => ("change", ""),
-                Action::Keep => ("keep", ""),
-                Action::Skip(cause) => ("skip", cause.as_str()),
-                Action::Refuse(cause) => ("refuse", cause.as_str()),
-                Action::Unchecked => ("unchecked", ""),
+                Action::Create => (RowAction::Create, ""),
+                Action::Change => (RowAction::Change, ""),
+                Action::Keep => (RowAction::Keep, ""),
+                Action::Skip(cause) => (RowAction::Skip, cause.as_str()),
+                Action::Refuse(cause) => (RowAction::Refuse, cause.as_str()),
+                Action::Unchecked => (RowAction::Unchecked, ""),
             };
             v1::RowResult {
                 row: *row,

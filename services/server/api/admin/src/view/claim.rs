@@ -168,9 +168,9 @@ pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
                 claim.awaits_ms = Some(left_ms);
             }
             claim.state = match (&row.lost, settled) {
-                (Some(_), _) => "lost",
-                (None, true) => "held",
-                (None, false) => "handover",
+                (Some(_), _) => v1::ClaimState::Lost,
+                (None, true) => v1::ClaimState::Held,
+                (None, false) => v1::ClaimState::Handover,
             }
             .into();
             claim.release_at_ms = release_at_ms.unwrap_or_default();
@@ -178,7 +178,7 @@ pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
         ClaimState::Bound { key, node, .. } => {
             let node = ledger.node(*node).map(|node| node.name.to_string());
             let pod = ledger.allocation(key).map(|row| row.pod.name.to_string());
-            claim.state = "bound".into();
+            claim.state = v1::ClaimState::Bound.into();
             claim.holder_pod = pod.unwrap_or_default();
             claim.holder = format!("{}/{}/{}", key.network, key.container, key.interface);
             claim.node = node.unwrap_or_default();

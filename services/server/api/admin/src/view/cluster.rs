@@ -5,6 +5,7 @@ use berth_domain::id::MemberId;
 use berth_domain::row::Member;
 use berth_domain::version::supported_versions;
 use berth_proto::v1;
+use berth_proto::v1::{MemberRole, RaftRole};
 use berth_raft::status::{RoleKind, Status};
 use berthd_api::peer::Vitals;
 use berthd_replica::codec::hex;
@@ -41,13 +42,13 @@ pub(crate) fn cluster(ledger: &Ledger, status: &Status) -> v1::ClusterStatusResp
     }
 }
 
-fn role(status: &Status, learners: &[u64]) -> &'static str {
+fn role(status: &Status, learners: &[u64]) -> RaftRole {
     match status.role.kind {
-        RoleKind::Leader if status.role.ready => "leader",
-        RoleKind::Leader => "leader, not ready",
-        RoleKind::Candidate => "candidate",
-        RoleKind::Follower if learners.contains(&status.member) => "learner",
-        RoleKind::Follower => "follower",
+        RoleKind::Leader if status.role.ready => RaftRole::Leader,
+        RoleKind::Leader => RaftRole::LeaderNotReady,
+        RoleKind::Candidate => RaftRole::Candidate,
+        RoleKind::Follower if learners.contains(&status.member) => RaftRole::Learner,
+        RoleKind::Follower => RaftRole::Follower,
     }
 }
 
@@ -87,9 +88,9 @@ fn encode_member(
         status.membership.voters.contains(&id),
         status.membership.learners.contains(&id),
     ) {
-        (true, _) => "voter",
-        (_, true) => "learner",
-        _ => "registered",
+        (true, _) => MemberRole::Voter,
+        (_, true) => MemberRole::Learner,
+        _ => MemberRole::Registered,
     };
     let vitals = vitals.unwrap_or_default();
     let text = |field: fn(&Member) -> &str| row.map(field).unwrap_or_default().to_owned();

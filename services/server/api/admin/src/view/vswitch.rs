@@ -85,8 +85,8 @@ fn vswitch(ledger: &Ledger, row: &VSwitch) -> v1::VSwitch {
             .collect(),
         cooling_ms: row.cooling_ms,
         network_kind: match row.kind {
-            NetworkKind::Routed => "routed".into(),
-            NetworkKind::Vpc => "vpc".into(),
+            NetworkKind::Routed => v1::NetworkKind::Routed.into(),
+            NetworkKind::Vpc => v1::NetworkKind::Vpc.into(),
         },
         counts: families
             .map(|(family, counts)| state_counts(family, counts))

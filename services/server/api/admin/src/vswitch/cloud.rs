@@ -35,7 +35,10 @@ pub(crate) async fn complete_from_cloud(
         }
         return Ok(command(&request)?);
     };
-    fill(&mut request.network_kind, "vpc");
+    fill(
+        &mut request.network_kind,
+        berth_proto::v1::NetworkKind::Vpc.as_str(),
+    );
     let has_no_cidr = request.ipv4_cidr.is_empty() && request.ipv6_cidr.is_empty();
     let is_partial = wants_ipv6 || has_no_cidr || request.zone.is_empty();
     let cloud = &service.backend.cloud;

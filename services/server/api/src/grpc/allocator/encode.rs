@@ -4,9 +4,9 @@ use crate::grpc::encode::real_addresses;
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::id::{ClaimId, EniId, MacAddress};
 use berth_domain::row::{Allocation, Fencing, VSwitch};
+use berth_proto::unconfined::is_virtual_machine;
 use berth_proto::v1::{self, AllocateResponse, AssignedAddress};
 use berthd_facts::Facts;
-use berthd_facts::audit::has_own_kernel;
 use berthd_replica::request::{Allocated, Carrier};
 use ipnet::IpNet;
 use std::net::IpAddr;
@@ -35,7 +35,7 @@ pub(super) fn allocated(allocated: &Allocated, facts: &Facts) -> AllocateRespons
         standby: row.is_standby,
         has_outside: allocated.vswitch.outside.is_set(),
         handover: allocated.handover,
-        has_own_kernel: fact.is_some_and(|fact| has_own_kernel(&fact.unconfined)),
+        has_own_kernel: fact.is_some_and(|fact| is_virtual_machine(&fact.unconfined)),
     }
 }
 

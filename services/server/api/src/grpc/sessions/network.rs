@@ -2,11 +2,13 @@
 //! makes the renewal fail.
 
 use crate::grpc::decode::{self, Decoded};
+use berth_conventions::reason::Reason;
 use berth_domain::address::parse;
 use berth_domain::id::Revision;
 use berth_domain::id::{EthernetAddress, MacAddress, NodeName};
 use berth_domain::row::NodeEndpoint;
 use berth_proto::v1;
+use berth_proto::v1::ProbeResult;
 use berthd_allocator::sessions::{NetworkProblem, OutsideReport, Probe};
 use ipnet::IpNet;
 use std::net::IpAddr;
@@ -68,7 +70,7 @@ pub(super) fn problems(reported: &[v1::NetworkProblem]) -> Vec<NetworkProblem> {
             .collect();
         Some(NetworkProblem {
             reason: if reason.is_empty() {
-                "NetworkProblem".into()
+                Reason::NetworkProblem.name().into()
             } else {
                 reason
             },
@@ -120,10 +122,10 @@ pub(super) fn outside(reported: &v1::OutsideReport) -> OutsideReport {
 fn probe(reported: &v1::AddressProbe) -> Option<(IpAddr, Probe)> {
     let router = plain(&reported.router, NAME_BYTES_MAX);
     let cause = plain(&reported.cause, CAUSE_BYTES_MAX);
-    let probe = match reported.result.as_str() {
-        "reached" if cause.is_empty() => Probe::Reached { router },
-        "reached" => Probe::PartlyReached { router, cause },
-        "not reached" => Probe::NotReached { cause },
+    let probe = match reported.result() {
+        ProbeResult::Reached if cause.is_empty() => Probe::Reached { router },
+        ProbeResult::Reached => Probe::PartlyReached { router, cause },
+        ProbeResult::NotReached => Probe::NotReached { cause },
         _ => Probe::NotVerified { cause },
     };
     Some((parse::address(&reported.address).ok()?, probe))

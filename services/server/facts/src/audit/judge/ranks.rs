@@ -4,7 +4,8 @@
 use super::{Case, NODE_LAG_MS};
 use crate::audit::index::{Credibility, Pod, Use};
 use crate::audit::limits;
-use crate::audit::reports::{Kind, has_own_kernel};
+use crate::audit::reports::Kind;
+use berth_proto::unconfined::is_virtual_machine;
 
 impl Case<'_> {
     pub(super) fn credibility_of(&self, usage: &Use, all: &[Use]) -> Credibility {
@@ -50,7 +51,7 @@ impl Case<'_> {
     /// Returns true if the pod might use the address in a place that a scan of the node cannot see.
     /// Such a place is a virtual machine, or a secondary interface that is driven through DPDK.
     fn may_be_hidden(&self, usage: &Use, pod: &Pod) -> bool {
-        let has_own_kernel = has_own_kernel(&pod.fact.unconfined);
+        let has_own_kernel = is_virtual_machine(&pod.fact.unconfined);
         if !usage.source.is_annotation() {
             return has_own_kernel;
         }
