@@ -17,6 +17,7 @@ pub mod conflist_removal;
 pub mod generated_claim;
 pub mod input;
 pub mod installation;
+pub mod kind;
 pub mod machine;
 pub mod nodes;
 pub mod output;

@@ -7,6 +7,8 @@ mod tests;
 
 pub use table::Reason;
 
+use crate::kind::Kind;
+
 /// The severity of a problem that `berthctl check` reports. The variants are ordered from most to
 /// least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +27,7 @@ pub enum Severity {
 pub struct Definition {
     /// The problem's severity for each kind of affected object, such as Pod or Node. A kind that is
     /// not listed uses the severity of the last entry.
-    pub subjects: &'static [(&'static str, Severity)],
+    pub subjects: &'static [(Kind, Severity)],
     /// The name of the rule in `deploy/chart/alerts.yaml` that fires for this problem. Empty if
     /// there is no alert.
     pub alert: &'static str,
@@ -47,11 +49,10 @@ impl Severity {
 }
 
 impl Reason {
-    /// Returns the severity of this problem when it affects an object of the given `kind`, such as
-    /// "Pod".
-    pub fn severity(&self, kind: &str) -> Severity {
+    /// Returns the severity of this problem when it affects an object of the given `kind`.
+    pub fn severity(&self, kind: &Kind) -> Severity {
         let subjects = self.definition().subjects;
-        let listed = subjects.iter().find(|(known, _)| *known == kind);
+        let listed = subjects.iter().find(|(known, _)| known == kind);
         listed
             .or(subjects.last())
             .map_or(Severity::Error, |(_, severity)| *severity)

@@ -2,6 +2,7 @@
 //! to update the manual and the alerts.
 
 use super::{Definition, Severity};
+use crate::kind::Kind;
 
 /// Generates the `Reason` enum from a table of problems. Each row gives the problem's name, its
 /// severity for each kind of affected object, its alert, its meaning and its remedy.
@@ -46,7 +47,7 @@ macro_rules! reasons {
             pub fn definition(&self) -> Definition {
                 match self {
                     $($(Self::$name => Definition {
-                        subjects: &[$((stringify!($kind), Severity::$severity)),+],
+                        subjects: const { &[$((Kind::$kind, Severity::$severity)),+] },
                         alert: $alert,
                         meaning: $meaning,
                         remedy: $remedy,

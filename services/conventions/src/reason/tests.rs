@@ -1,5 +1,6 @@
 use super::table::TOPICS;
 use super::{Reason, Severity};
+use crate::kind::Kind;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -46,7 +47,7 @@ fn the_manual_is_current() {
                 .subjects
                 .chunk_by(|one, next| one.1 == next.1)
                 .map(|group| {
-                    let kinds = Vec::from_iter(group.iter().map(|(kind, _)| *kind));
+                    let kinds = Vec::from_iter(group.iter().map(|(kind, _)| kind.name()));
                     format!("{} on {}", group[0].1.name(), kinds.join(", "))
                 });
             let mut severity = Vec::from_iter(groups).join("; ");
@@ -97,7 +98,10 @@ fn the_alerts_are_current() {
 /// Promise: a newer agent's reason is an error. A known one has its own severity (the control).
 #[test]
 fn an_unknown_reason_is_an_error() {
-    assert_eq!(Reason::named("Unheard").severity("Node"), Severity::Error);
+    assert_eq!(
+        Reason::named("Unheard").severity(&Kind::Node),
+        Severity::Error
+    );
     let known = Reason::named("DataPathLimited");
-    assert_eq!(known.severity("Node"), Severity::Note);
+    assert_eq!(known.severity(&Kind::Node), Severity::Note);
 }

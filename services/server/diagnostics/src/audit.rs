@@ -2,6 +2,7 @@
 //! findings. Also reports where the audit lacked data.
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berthd_facts::audit::{self, Gap, Object};
@@ -47,7 +48,7 @@ pub(super) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
 fn of_audit(found: audit::Finding) -> Finding {
     let subject = match found.object {
         Object::Node(name) => Subject::node(name),
-        Object::VSwitch(name) => Subject::named("VSwitch", name),
+        Object::VSwitch(name) => Subject::named(Kind::VSwitch, name),
         Object::Pod(pod) => Subject::pod(&pod.cluster, &pod.namespace, &pod.name),
     };
     Finding {

@@ -2,6 +2,7 @@
 
 use crate::finding::{Finding, Subject};
 use crate::workloads::Workloads;
+use berth_conventions::kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Claim, ClaimState};
@@ -69,7 +70,7 @@ fn addresses_on_no_eni(ledger: &Ledger) -> Vec<Finding> {
         );
         Finding::new(
             Reason::ClaimExposed,
-            Subject::named("Claim", &claim.name),
+            Subject::named(kind::Kind::Claim, &claim.name),
             message,
         )
     };
@@ -84,7 +85,7 @@ fn finding(warning: Warning) -> Finding {
     let claim = &warning.claim;
     let subject = match claim.pod() {
         Some(pod) if warning.pod_exists => Subject::pod(&claim.cluster, &claim.namespace, pod),
-        _ => Subject::named("Claim", claim),
+        _ => Subject::named(kind::Kind::Claim, claim),
     };
     Finding::new(reason, subject, warning.message)
 }

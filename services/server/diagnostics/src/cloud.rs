@@ -2,6 +2,7 @@
 //! that have an Elastic IP (EIP), and ENI changes that are blocked after a recovery.
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::ledger::CloudGate;
@@ -74,7 +75,7 @@ fn of_eip(ledger: &Ledger, address: IpAddr, eip: &str) -> Finding {
             "so this pod gets its traffic. Berth moves no EIP; unbind it in the cloud console if it is not meant for the pod",
         ),
         (None, Some(claim)) => (
-            Subject::named("Claim", &claim.name),
+            Subject::named(Kind::Claim, &claim.name),
             "but Berth moves no EIP; check its binding when the claim's pod has started",
         ),
         (None, None) => (

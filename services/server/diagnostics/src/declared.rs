@@ -1,10 +1,11 @@
 //! Reports problems with Berth's own custom resources in Kubernetes.
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::id::ClusterName;
 use berth_proto::v1::DeclaredState;
-use berthd_facts::declared::{CLAIM, Declared, TEMPLATE};
+use berthd_facts::declared::Declared;
 use berthd_facts::{Facts, NamedPod};
 use std::cell::LazyCell;
 
@@ -66,7 +67,7 @@ fn refused<'a>(
         message += &format!(". It concerns these pods: {}", names.join(", "));
         if object.fact.state() == DeclaredState::Refused
             && !object.fact.is_edited
-            && [CLAIM, TEMPLATE].contains(&object.kind.as_str())
+            && matches!(object.kind, Kind::IPClaim | Kind::IPClaimTemplate)
         {
             message += ". If a pod of the same install was faster and has the address, restart it";
         }

@@ -2,6 +2,7 @@
 //! deleted on purpose. A single note about the node replaces them.
 
 use crate::finding::Finding;
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berthd_facts::{Departure, Facts};
@@ -16,7 +17,7 @@ pub(crate) fn hide_if_node_left(
     finding: Finding,
 ) -> Option<Finding> {
     let node = &finding.subject.name;
-    let is_of_absence = finding.subject.kind == "Node"
+    let is_of_absence = finding.subject.kind == Kind::Node
         && matches!(
             finding.reason,
             Reason::AgentSilent

@@ -11,12 +11,12 @@ mod tests;
 use crate::mismatches::{FreeSlots, gains_by_restart};
 use crate::moving;
 use berth_conventions::beside::Beside;
+use berth_conventions::kind::Kind;
 use berth_domain::Ledger;
 use berth_domain::id::ClusterName;
-use berth_domain::workload::split;
 use berth_proto::v1::EarlyPod;
 use berthd_allocator::request::{AddressRequest, Pod};
-use berthd_facts::declared::{Declared, HEAD_START_MS, VSWITCH};
+use berthd_facts::declared::{Declared, HEAD_START_MS};
 use berthd_facts::{Facts, NamedPod, PodFact};
 use berthd_leader::Backend;
 use std::collections::BTreeSet;
@@ -29,7 +29,12 @@ const NEW_FOR_MS: u64 = 30 * 60_000;
 /// network too, the node's agent has time to report why, and that stops the evictions.
 const OTHER_NETWORK_AGE_MS: u64 = 15_000;
 /// The owners that replace an evicted pod. A Job is left alone, because it would repeat its work.
-const REPLACING_KINDS: [&str; 4] = ["DaemonSet", "Deployment", "ReplicaSet", "StatefulSet"];
+const REPLACING_KINDS: [Kind; 4] = [
+    Kind::DaemonSet,
+    Kind::Deployment,
+    Kind::ReplicaSet,
+    Kind::StatefulSet,
+];
 /// The maximum number of pods in one answer.
 const PODS_MAX: usize = 100;
 
@@ -63,7 +68,7 @@ impl Arrivals {
     pub fn of(facts: &Facts, cluster: ClusterName, now_wall_ms: u64) -> Self {
         let since_wall_ms = now_wall_ms.saturating_sub(NEW_FOR_MS);
         let mut objects = facts.applied_since(&cluster, since_wall_ms);
-        objects.retain(|object| !object.fact.is_edited && object.kind != VSWITCH);
+        objects.retain(|object| !object.fact.is_edited && object.kind != Kind::VSwitch);
         let networks = facts.pod_networks();
         let network = networks.iter().find(|network| network.cluster == cluster);
         let beside = network.and_then(moving::setting);
@@ -174,5 +179,5 @@ fn is_in_transition(pod: &PodFact) -> bool {
 }
 
 fn would_be_replaced(pod: &PodFact) -> bool {
-    pod.owner_group.is_empty() && REPLACING_KINDS.contains(&split(&pod.owner).0)
+    pod.owner_group.is_empty() && REPLACING_KINDS.contains(&Kind::of(&pod.owner))
 }

@@ -6,6 +6,7 @@ mod explain;
 pub use explain::{explain, names_a_claim};
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::address::Family;
@@ -65,7 +66,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
         );
         found.push(Finding::new(
             Reason::EgressFailed,
-            Subject::named("IPClaim", name),
+            Subject::named(Kind::IPClaim, name),
             message,
         ));
     }
@@ -93,7 +94,7 @@ fn subject(name: &ClaimName) -> Subject {
     Subject {
         cluster: name.cluster.to_string(),
         namespace: name.namespace.to_string(),
-        ..Subject::named("IPClaim", object)
+        ..Subject::named(Kind::IPClaim, object)
     }
 }
 

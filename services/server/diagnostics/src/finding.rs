@@ -4,11 +4,14 @@
 use berth_conventions::output::escape::is_unsafe;
 use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
-use berth_domain::id::{ClusterName, FindingId};
-use berth_domain::row::{Acknowledgement, Allocation};
+use berth_domain::id::FindingId;
+use berth_domain::row::Acknowledgement;
 use berth_proto::v1;
+use berthd_leader::trouble::Trouble;
 use berthd_leader::wall_clock::now_wall_ms;
 use std::sync::Arc;
+
+pub use berthd_leader::trouble::Subject;
 
 /// The length to which a finding's message is shortened.
 const MESSAGE_BYTES_MAX: usize = 4_000;
@@ -32,51 +35,6 @@ pub struct Finding {
     pub is_from_agent: bool,
     /// An administrator's acknowledgement of this finding, if one is currently in effect.
     pub acknowledgement: Option<Arc<Acknowledgement>>,
-}
-
-/// The object that a finding is about.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Subject {
-    /// The object's kind, such as "Pod", "VSwitch" or "Member". For a Kubernetes object, this is
-    /// its Kubernetes kind.
-    pub kind: String,
-    /// The object's Kubernetes cluster. Empty if it does not belong to a single cluster.
-    pub cluster: String,
-    pub namespace: String,
-    pub name: String,
-}
-
-impl Subject {
-    /// Creates the subject for an object that has no namespace or cluster.
-    pub fn named(kind: &str, name: impl ToString) -> Self {
-        Self {
-            kind: kind.into(),
-            name: name.to_string(),
-            ..Self::default()
-        }
-    }
-
-    pub fn node(name: impl ToString) -> Self {
-        Self::named("Node", name)
-    }
-
-    /// Creates the subject that stands for Berth's servers as a whole.
-    pub fn cluster(ledger: &Ledger) -> Self {
-        Self::named("Cluster", ledger.cluster())
-    }
-
-    pub fn pod(cluster: &ClusterName, namespace: impl ToString, name: impl ToString) -> Self {
-        Self {
-            cluster: cluster.to_string(),
-            namespace: namespace.to_string(),
-            ..Self::named("Pod", name)
-        }
-    }
-
-    /// Creates the subject for the pod that has this allocation.
-    pub fn holder(row: &Allocation) -> Self {
-        Self::pod(&row.key.cluster, &row.pod.namespace, &row.pod.name)
-    }
 }
 
 impl Finding {
@@ -116,9 +74,9 @@ impl Finding {
             namespace,
             name,
         } = &self.subject;
-        let parts = [kind, cluster, namespace, name]
+        let parts = [kind.name(), cluster, namespace, name]
             .into_iter()
-            .chain(&self.detail);
+            .chain(self.detail.as_deref());
         parts
             .filter(|part| !part.is_empty())
             .fold(self.reason.name().to_owned(), |id, part| id + "/" + part)
@@ -174,17 +132,9 @@ pub fn encode_acknowledgement(row: &Acknowledgement) -> v1::Acknowledgement {
     }
 }
 
-/// Converts the problems reported by lower-level crates, which only provide a reason, a subject and
-/// a message.
-impl From<v1::Trouble> for Finding {
-    fn from(trouble: v1::Trouble) -> Self {
-        let subject = Subject {
-            kind: trouble.kind,
-            cluster: trouble.cluster,
-            namespace: trouble.namespace,
-            name: trouble.name,
-        };
-        Self::new(Reason::named(&trouble.reason), subject, trouble.message)
+impl From<Trouble> for Finding {
+    fn from(trouble: Trouble) -> Self {
+        Self::new(trouble.reason, trouble.subject, trouble.message)
     }
 }
 
@@ -201,7 +151,7 @@ impl From<Finding> for v1::Trouble {
                 .map(encode_acknowledgement),
             from_agent: finding.is_from_agent,
             cluster: finding.subject.cluster,
-            kind: finding.subject.kind,
+            kind: finding.subject.kind.to_string(),
             namespace: finding.subject.namespace,
             name: finding.subject.name,
             message: finding.message,
@@ -218,7 +168,7 @@ mod tests {
     fn a_teams_text_is_escaped_and_shortened() {
         let message = |text: &str| {
             let message = format!("vSwitch {text} does not exist; correct the annotation");
-            Finding::new(Reason::FailoverBlocked, Subject::default(), message).message
+            Finding::new(Reason::FailoverBlocked, Subject::node("n1"), message).message
         };
         assert!(message("\"büro\"").starts_with("vSwitch \"büro\" does"));
         assert!(message("\u{1b}[2J\n").starts_with(r"vSwitch \u{1b}[2J\n does"));

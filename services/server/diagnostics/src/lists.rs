@@ -2,6 +2,7 @@
 //! one reply.
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::{Reason, Severity};
 use berth_proto::v1;
 use std::collections::{BTreeMap, HashMap};
@@ -84,7 +85,7 @@ pub fn events(all: &[Finding]) -> Vec<Finding> {
 pub fn first_events(all: &[Finding]) -> Vec<Finding> {
     let (of_policies, others) = events(all)
         .into_iter()
-        .partition(|finding| finding.subject.kind == "NetworkPolicy");
+        .partition(|finding| finding.subject.kind == Kind::NetworkPolicy);
     let mut first = limited(others, EVENTS_MAX);
     first.extend(limited(of_policies, POLICY_EVENTS_MAX));
     first
@@ -92,14 +93,15 @@ pub fn first_events(all: &[Finding]) -> Vec<Finding> {
 
 fn of_workload(of_pod: &Finding) -> Option<Finding> {
     let (kind, name) = of_pod.workload.as_ref()?.split_once('/')?;
+    let kind = Kind::named(kind);
     Some(Finding {
         subject: Subject {
-            kind: kind.into(),
+            kind,
             name: name.into(),
             ..of_pod.subject.clone()
         },
-        message: match of_pod.subject.kind.as_str() {
-            "Pod" => format!("pod {}: {}", of_pod.subject.name, of_pod.message),
+        message: match of_pod.subject.kind {
+            Kind::Pod => format!("pod {}: {}", of_pod.subject.name, of_pod.message),
             _ => of_pod.message.clone(),
         },
         ..of_pod.clone()

@@ -11,6 +11,7 @@ mod running;
 pub(crate) use restart::gains_by_restart;
 pub(crate) use running::FreeSlots;
 
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, ClusterName};
@@ -44,7 +45,7 @@ impl Mismatch {
     /// Returns true if this mismatch makes `berthctl check` fail. The other kinds are only
     /// warnings, because a cluster may already have had them before Berth was upgraded.
     pub fn fails_check(&self) -> bool {
-        self.reason.severity("Pod") == Severity::Error
+        self.reason.severity(&Kind::Pod) == Severity::Error
     }
 }
 
@@ -214,7 +215,7 @@ fn of_pod(
         );
         let (reason, _) = found
             .iter()
-            .min_by_key(|(reason, _)| reason.severity("Pod") != Severity::Error)?;
+            .min_by_key(|(reason, _)| reason.severity(&Kind::Pod) != Severity::Error)?;
         let sentences = found
             .iter()
             .map(|(_, text)| format!("{}/{} {text}", named.namespace, named.name));

@@ -7,6 +7,7 @@ mod tests;
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::beside::{Beside, Serve, opts_in};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, NodeName};
@@ -218,12 +219,12 @@ fn how_to_move(pod: &NamedPod, blocked: &BTreeSet<String>) -> String {
 
 fn re_create_advice(pod: &NamedPod) -> String {
     let object = format!("pod {} --namespace {}", pod.name, pod.namespace);
-    match pod.fact.owner.split_once('/') {
-        None => format!(
+    match Kind::of(&pod.fact.owner) {
+        _ if pod.fact.owner.is_empty() => format!(
             "re-create it with `kubectl get {object} --output yaml | kubectl replace --force --filename -`"
         ),
-        Some(("Node", _)) => "re-create it with a change to its manifest on the node".into(),
-        Some(_) => format!("re-create it with `kubectl delete {object}`"),
+        Kind::Node => "re-create it with a change to its manifest on the node".into(),
+        _ => format!("re-create it with `kubectl delete {object}`"),
     }
 }
 

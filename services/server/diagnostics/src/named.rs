@@ -2,9 +2,9 @@
 //! cannot get its address is reported elsewhere, when it tries to start.
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
-use berth_domain::workload::split;
 use berthd_allocator::claims::named::{Obstacle, Unheld, unheld};
 use berthd_leader::Backend;
 use berthd_leader::named_addresses::clusters_honouring_peers;
@@ -55,14 +55,14 @@ fn finding(ledger: &Ledger, unheld: &Unheld) -> Option<Finding> {
             )
         }
     };
-    let (kind, name) = split(object);
+    let (kind, name) = Kind::split(object);
     let namespace = &unheld.name.namespace;
     let message = format!(
         "{kind} {namespace}/{name} names {}, which Berth cannot hold for it: {why}",
         unheld.addresses[0]
     );
     let subject = Subject {
-        kind: kind.into(),
+        kind,
         ..Subject::pod(&unheld.name.cluster, namespace, name)
     };
     Some(Finding::new(Reason::AddressNotHeld, subject, message))

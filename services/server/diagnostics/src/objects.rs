@@ -7,6 +7,7 @@ use crate::mismatches::Mismatch;
 use crate::outside::OutsideView;
 use crate::workloads::Workloads;
 use crate::{agents, audit, claims, gateways};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName};
@@ -214,7 +215,7 @@ fn ipam_claims(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> 
                 return None;
             };
             let subject = Subject {
-                kind: "IPAMClaim".into(),
+                kind: Kind::IPAMClaim,
                 ..Subject::pod(&name.cluster, &name.namespace, object)
             };
             let finding = Finding::new(wait.reason?, subject, wait.why);

@@ -2,6 +2,7 @@
 //! and sends with its reports, into findings.
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berthd_facts::Facts;
 
@@ -14,7 +15,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
         if let Some(away_ms) = facts.away_ms(&cluster) {
             let subject = Subject {
                 cluster: cluster.to_string(),
-                ..Subject::named("Operator", "berth-operator")
+                ..Subject::named(Kind::Operator, "berth-operator")
             };
             let message = format!(
                 "berth-operator of Kubernetes cluster {cluster} has not reported for at least {} s, so new pods that may need a static \
@@ -29,7 +30,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
                 cluster: cluster.to_string(),
                 // Replace spaces in the name, because users must type it as part of the ID to
                 // acknowledge the finding.
-                ..Subject::named("Operator", fact.subject.replace(' ', "-"))
+                ..Subject::named(Kind::Operator, fact.subject.replace(' ', "-"))
             };
             found.push(Finding::new(
                 Reason::named(&fact.reason),

@@ -5,12 +5,12 @@ use crate::finding::{Finding, Subject};
 use crate::moving::{self, has_allocation};
 use crate::overlaps::Surroundings;
 use berth_conventions::beside::Beside;
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, ClusterName};
 use berth_domain::row::{Node, VSwitch};
 use berth_proto::v1::DeclaredState;
-use berthd_facts::declared::VSWITCH;
 use berthd_facts::{Facts, NamedPod, ZONE_LABEL};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,7 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts, blocked: &BTreeSet<String
                 let message = format!("vSwitch {}: {}", row.name, overlap.message);
                 found.push(Finding::new(
                     Reason::SubnetOverlaps,
-                    Subject::named(VSWITCH, &row.name),
+                    Subject::named(Kind::VSwitch, &row.name),
                     message.clone(),
                 ));
                 if surroundings.is_lan(overlap.with)
@@ -132,8 +132,9 @@ fn obstacle(
         is_served |= zone.is_some_and(|zone| zones.contains(zone.as_str()));
     }
     let mut refused = facts.unsettled(cluster);
-    refused
-        .retain(|object| object.kind == VSWITCH && object.fact.state() == DeclaredState::Refused);
+    refused.retain(|object| {
+        object.kind == Kind::VSwitch && object.fact.state() == DeclaredState::Refused
+    });
     causes.extend(
         refused
             .iter()

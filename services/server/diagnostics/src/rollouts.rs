@@ -2,9 +2,9 @@
 //! waits for a pod on a dead node.
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
-use berth_domain::workload::split;
 use berthd_allocator::hand_over::no_surge_command;
 use berthd_allocator::request::{AddressRequest, Pod};
 use berthd_facts::annotations::secondary_networks;
@@ -47,7 +47,7 @@ fn may_be_static(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> bool {
 }
 
 fn stuck(old: &NamedPod) -> Finding {
-    let (kind, name) = split(&old.fact.owner);
+    let (kind, name) = Kind::split(&old.fact.owner);
     let namespace = &old.namespace;
     let message = format!(
         "{kind} {namespace}/{name} starts no pod, because its strategy Recreate waits for the pod {} on the unreachable node {}; \
@@ -57,7 +57,7 @@ fn stuck(old: &NamedPod) -> Finding {
         no_surge_command(namespace.as_str(), name)
     );
     let subject = Subject {
-        kind: kind.into(),
+        kind,
         ..Subject::pod(&old.cluster, namespace, name)
     };
     Finding::new(Reason::RolloutStuck, subject, message)

@@ -3,6 +3,7 @@
 //! Calico.
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_proto::v1::BesideFact;
@@ -18,7 +19,7 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
         if let Some(beside) = &network.fact.beside {
             let endpoints = ledger.nodes().filter_map(|node| node.endpoint.as_ref());
             let lans = endpoints.flat_map(|endpoint| &endpoint.networks);
-            let subject = Subject::named("Cluster", &network.cluster);
+            let subject = Subject::named(Kind::Cluster, &network.cluster);
             found.extend(of_network(&subject, beside, &lans.copied().collect()));
             let mut endpoints = ledger.nodes().filter_map(|node| node.endpoint.as_ref());
             found.extend(
@@ -94,7 +95,11 @@ mod tests {
     fn side_effects_are_warnings() {
         let lans = ["198.51.100.0/24", "192.0.2.7/32"].map(|lan| lan.parse().expect("a CIDR"));
         let severities = |fact: &BesideFact| {
-            let found = of_network(&Subject::named("Cluster", "default"), fact, &lans.into());
+            let found = of_network(
+                &Subject::named(Kind::Cluster, "default"),
+                fact,
+                &lans.into(),
+            );
             Vec::from_iter(found.iter().map(|one| one.severity()))
         };
         let mut fact = BesideFact::default();
@@ -114,7 +119,7 @@ mod tests {
     /// Promise: only Calico together with its own port is warned of.
     #[test]
     fn calicos_port_is_a_finding() {
-        let subject = Subject::named("Cluster", "default");
+        let subject = Subject::named(Kind::Cluster, "default");
         let mut fact = BesideFact::default();
         assert!(super::of_port(&subject, &fact, 4789).is_none());
         fact.calico_addresses

@@ -7,11 +7,12 @@ mod templates;
 mod tests;
 
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Namespace};
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate};
-use berth_domain::workload::{canonical, is_same, split};
+use berth_domain::workload::{canonical, is_same};
 use berthd_facts::{Facts, NamedPod, Workload, annotations};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
@@ -140,17 +141,17 @@ fn misplaced(cluster: &ClusterName, workload: &Workload) -> Option<Finding> {
         .filter(|(name, _)| annotations::is_known(name))
         .collect();
     let first = of_pods.keys().next()?;
-    let (kind, name) = split(&workload.name);
+    let (kind, name) = Kind::split(&workload.name);
     let namespace = &workload.namespace;
     // Escape single quotes, because the workload's author controls these values and they are placed
     // in a quoted shell command.
     let values = format!("{of_pods:?}").replace('\'', "\\u0027");
     let mut patch =
         format!(r#"{{"spec":{{"template":{{"metadata":{{"annotations":{values}}}}}}}}}"#);
-    if kind == "CronJob" {
+    if kind == Kind::CronJob {
         patch = format!(r#"{{"spec":{{"jobTemplate":{patch}}}}}"#);
     }
-    let remedy = if kind == "Job" {
+    let remedy = if kind == Kind::Job {
         "and create the Job again".to_owned()
     } else {
         format!("or run `kubectl -n {namespace} patch {kind}/{name} --type merge -p '{patch}'`")
@@ -160,7 +161,7 @@ fn misplaced(cluster: &ClusterName, workload: &Workload) -> Option<Finding> {
          manifest's pod template, {remedy}"
     );
     let subject = Subject {
-        kind: kind.into(),
+        kind,
         ..Subject::pod(cluster, namespace, name)
     };
     Some(Finding::new(Reason::AnnotationMisplaced, subject, message))

@@ -23,6 +23,7 @@ pub mod reservation_expiry;
 pub mod scheduling;
 pub mod sessions;
 pub mod terway;
+pub mod trouble;
 pub mod upgrade;
 pub mod wall_clock;
 

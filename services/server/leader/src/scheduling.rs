@@ -11,6 +11,7 @@ mod shares;
 mod troubles;
 
 pub use needs::{Needs, PodNetwork};
+pub use offers::Offers;
 pub use troubles::{Unserved, never_served};
 
 use crate::backend::Backend;
@@ -142,7 +143,7 @@ pub async fn node_resources(
     backend: &Backend,
     network: PodNetwork,
     is_switched_off: bool,
-) -> Result<v1::ListNodeResourcesResponse, Failure> {
+) -> Result<Offers, Failure> {
     let cluster = Cluster::read(backend, Some(network.clone())).await?;
     let name = network.cluster.clone();
     let computed = tokio::task::spawn_blocking(move || {

@@ -2,6 +2,7 @@
 //! raft's progress, and the results of those consistency checks that are cheap to run.
 
 use super::Health;
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
 use berth_domain::ledger::{FamilyCounts, Sizes};
@@ -252,7 +253,7 @@ fn take_readings(ledger: &Ledger, status: &Status, backend: &Backend) -> LedgerR
         let problems = backend.sessions.network_problems(ledger, node.id);
         problems
             .iter()
-            .any(|problem| Reason::named(&problem.reason).severity("Node") == Severity::Error)
+            .any(|problem| Reason::named(&problem.reason).severity(&Kind::Node) == Severity::Error)
     };
     LedgerReadings {
         vswitches,

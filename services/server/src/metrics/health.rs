@@ -1,6 +1,7 @@
 //! The gauges that the alert rules in `deploy/monitoring` use.
 
 use super::backups::{BackupGauges, LastBackup};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_proto::v1::{AddressFamily, Forecast};
 use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
@@ -251,7 +252,7 @@ impl Health {
             self.findings.with(&[event.reason.name()]).add(1.0);
             let has_its_address =
                 matches!(event.reason, Reason::ClaimUnusable | Reason::ExtraAddress);
-            if event.subject.kind == "Pod" && !has_its_address {
+            if event.subject.kind == Kind::Pod && !has_its_address {
                 self.troubles.with(&[event.reason.name()]).add(1.0);
             }
         }

@@ -2,9 +2,10 @@
 //! applied. The pod's ADD then creates a claim that ignores the template or rule.
 
 use super::{AddressRequest, Rows, Wanted};
+use berth_conventions::kind::Kind;
 use berth_domain::id::ClaimIdentity;
 use berthd_facts::Facts;
-use berthd_facts::declared::{RULE, TEMPLATE, is_created_with_resource};
+use berthd_facts::declared::is_created_with_resource;
 
 impl AddressRequest {
     /// Returns true if the pod's claim should be ended the next time that the pod starts. Two
@@ -21,7 +22,7 @@ impl AddressRequest {
             return false;
         };
         let made = claim.id.revision();
-        let is_of_its_release = |namespace: &str, kind: &str, name: &str| {
+        let is_of_its_release = |namespace: &str, kind: Kind, name: &str| {
             let object = facts.applied(&claim.name.cluster, namespace, kind, name);
             object.is_some_and(|object| {
                 !object.fact.is_edited
@@ -34,14 +35,18 @@ impl AddressRequest {
                 let name = &template.name;
                 rows.claim_row(&name.slot(0))
                     .is_some_and(|slot| slot.id.revision() > made)
-                    && is_of_its_release(name.namespace.as_str(), TEMPLATE, name.name.as_str())
+                    && is_of_its_release(
+                        name.namespace.as_str(),
+                        Kind::IPClaimTemplate,
+                        name.name.as_str(),
+                    )
             }
             (None, Some(rule)) if self.asked.vswitch.get().is_none() => {
                 let vswitches = &rule.spec.vswitches;
                 !vswitches.is_empty()
                     && !vswitches.contains(&claim.vswitch)
                     && rule.id.0 > made.0
-                    && is_of_its_release("", RULE, rule.name.as_str())
+                    && is_of_its_release("", Kind::PodNetworking, rule.name.as_str())
             }
             _ => false,
         }

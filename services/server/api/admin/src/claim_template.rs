@@ -7,12 +7,13 @@ mod slots;
 use super::mask::fill_up;
 use super::pool::groups;
 use super::{AdminService, pod_networking, view};
+use berth_conventions::kind::Kind;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, DeleteClaimTemplate};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{ClaimTemplate, LabelSelector, Overflow};
-use berth_domain::workload::{canonical, is_same, split};
+use berth_domain::workload::{canonical, is_same};
 use berth_proto::v1;
 use berthd_api::grpc::decode::{self, Decoded, invalid, name, optional_name};
 use berthd_api::grpc::principal::Caller;
@@ -249,9 +250,8 @@ fn warning(row: &ClaimTemplate, replicas: u32) -> Option<String> {
              raise the slots to at least {replicas}"
         ));
     }
-    let (kind, _) = split(workload.as_str());
-    let surge = match kind {
-        "Deployment" | "Rollout" => replicas.saturating_mul(SURGE_PERCENT).div_ceil(100),
+    let surge = match Kind::of(workload.as_str()) {
+        Kind::Deployment | Kind::Rollout => replicas.saturating_mul(SURGE_PERCENT).div_ceil(100),
         _ => 0,
     };
     let needed = replicas.saturating_add(surge);

@@ -2,6 +2,7 @@
 //! object in Kubernetes. The pods of those claims keep their addresses until their sandboxes end.
 
 use super::{AdminService, pool};
+use berth_conventions::kind::Kind;
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::apply::in_use_error;
@@ -16,7 +17,7 @@ use berthd_allocator::out_of_range;
 use berthd_api::grpc::decode::Change;
 use berthd_api::grpc::principal::Caller;
 use berthd_facts::Lookup;
-use berthd_facts::declared::{TEMPLATE, is_created_with_resource};
+use berthd_facts::declared::is_created_with_resource;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -180,7 +181,7 @@ pub(super) async fn end_deleted_template(
         .unsettled_in(&name.cluster, &name.namespace);
     if !objects.iter().any(|object| {
         object.fact.state() == DeclaredState::Terminating
-            && object.kind == TEMPLATE
+            && object.kind == Kind::IPClaimTemplate
             && object.name == name.name.as_str()
     }) {
         return Ok(None);

@@ -3,6 +3,7 @@
 
 use super::{ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, peer_label, why_down};
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{Allocation, Announce, BgpPeer, Node, VSwitch};
@@ -59,7 +60,7 @@ impl OutsideView<'_> {
         (!is_carried && self.nodes().all(has_no_table)).then(|| {
             Finding::new(
                 Reason::BgpNotConfigured,
-                Subject::named("VSwitch", &vswitch.name),
+                Subject::named(Kind::VSwitch, &vswitch.name),
                 message.into(),
             )
         })
@@ -78,7 +79,7 @@ impl OutsideView<'_> {
         };
         Some(Finding::new(
             Reason::BgpPeerUnused,
-            Subject::named("BGPPeer", &peer.name),
+            Subject::named(Kind::BGPPeer, &peer.name),
             message.into(),
         ))
     }
@@ -118,7 +119,7 @@ impl OutsideView<'_> {
         );
         Some(Finding::new(
             Reason::BgpNoGracefulRestart,
-            Subject::named("BGPPeer", &peer.name),
+            Subject::named(Kind::BGPPeer, &peer.name),
             message,
         ))
     }
@@ -135,7 +136,7 @@ impl OutsideView<'_> {
         );
         Some(Finding::new(
             Reason::BgpRoutesMissing,
-            Subject::named("BGPPeer", &peer.name),
+            Subject::named(Kind::BGPPeer, &peer.name),
             message,
         ))
     }

@@ -3,6 +3,7 @@
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::row::{Announce, BgpPeer, Node, VSwitch};
 use berthd_allocator::sessions::{Expected, OutsideReport};
@@ -51,7 +52,7 @@ impl OutsideView<'_> {
             "it gets no routes of some of its vSwitches: {wrong}; correct its vSwitches (or --vswitch of `berthctl bgp set`), or give \
              the vSwitch announce: bgp"
         );
-        let subject = Subject::named("BGPPeer", &peer.name);
+        let subject = Subject::named(Kind::BGPPeer, &peer.name);
         (!wrong.is_empty()).then(|| Finding::new(Reason::BgpWrongVSwitch, subject, message))
     }
 }

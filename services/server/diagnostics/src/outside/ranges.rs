@@ -4,6 +4,7 @@
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::row::{Announce, VSwitch};
 use ipnet::IpNet;
@@ -77,7 +78,7 @@ impl OutsideView<'_> {
         };
         Some(Finding::new(
             reason,
-            Subject::named("VSwitch", &vswitch.name),
+            Subject::named(Kind::VSwitch, &vswitch.name),
             message,
         ))
     }

@@ -8,6 +8,7 @@ use super::silence::describe_silence;
 use crate::claims;
 use crate::finding::{Finding, Subject, with_acknowledgements};
 use berth_client::Certificates;
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, MemberId};
@@ -116,7 +117,7 @@ fn running_out(forecast: &v1::Forecast, ledger: &Ledger) -> Option<Finding> {
     Some(
         Finding::new(
             Reason::SubnetRunningOut,
-            Subject::named("VSwitch", name),
+            Subject::named(Kind::VSwitch, name),
             message,
         )
         .with_detail(part(forecast)),
@@ -174,7 +175,7 @@ fn findings_of_this_server(
         .free()
         .filter(|free| *free < DISK_SHORT_BYTES)
         .map(|free| {
-            Finding::new(Reason::DiskShort, Subject::named("Member", name),
+            Finding::new(Reason::DiskShort, Subject::named(Kind::Member, name),
                 format!(
                     "only {} MiB are free on this server's data disk; free up space, enlarge the disk, or keep less history with \
                      berthd's --history-mib (Helm value `server.config.history_mib`)",
@@ -189,7 +190,7 @@ fn findings_of_this_server(
             .filter(|left| *left < SOON)?
             .as_secs()
             / 3_600;
-        Some(Finding::new(Reason::CertificateExpiring, Subject::named("Member", name),
+        Some(Finding::new(Reason::CertificateExpiring, Subject::named(Kind::Member, name),
             format!("this server's {listener} certificate expires in {hours} h; renew the file in tls_{listener}_cert, or check berth-operator's log \
              if it issues the certificates"),
         ).with_detail(listener))
@@ -203,7 +204,7 @@ fn findings_of_this_server(
             date(end_ms)
         );
         (end_ms < now_wall_ms() + AUTHORITY_SOON.as_millis() as u64).then(|| {
-            Finding::new(Reason::AuthorityExpiring, Subject::named("Member", name), message).with_detail(listener)
+            Finding::new(Reason::AuthorityExpiring, Subject::named(Kind::Member, name), message).with_detail(listener)
         })
     });
     expiring.chain(authorities).chain(disk).collect()
@@ -220,7 +221,7 @@ fn stale_backups(backend: &Backend, ledger: &Ledger, status: &Status) -> Vec<Fin
         let message = format!(
             "this server's scheduled backups fail, and {newest}; look for `the scheduled backup failed` in its log, which names the cause"
         );
-        Some(Finding::new(Reason::BackupStale, Subject::named("Member", &member.name), message))
+        Some(Finding::new(Reason::BackupStale, Subject::named(Kind::Member, &member.name), message))
     });
     findings.collect()
 }
@@ -243,7 +244,7 @@ fn stuck_disks(backend: &Backend, ledger: &Ledger, status: &Status) -> Vec<Findi
             "this server's disk has not completed a write for {stuck_s} s, so the server adds nothing to a majority; do not stop another \
              server. Check its disk, or see `berthctl member replace --help`"
         );
-        Some(Finding::new(Reason::DiskStuck, Subject::named("Member", &member.name), message))
+        Some(Finding::new(Reason::DiskStuck, Subject::named(Kind::Member, &member.name), message))
     });
     findings.collect()
 }
@@ -270,7 +271,11 @@ fn full_disk(leader: &str, free_bytes: u64) -> Finding {
          enlarge the disk",
         free_bytes >> 20
     );
-    Finding::new(Reason::DiskLow, Subject::named("Member", leader), message)
+    Finding::new(
+        Reason::DiskLow,
+        Subject::named(Kind::Member, leader),
+        message,
+    )
 }
 
 fn members(
@@ -295,7 +300,7 @@ fn members(
                 ),
                 _ => return None,
             };
-            Some(Finding::new(reason, Subject::named("Member", member_name(ledger, progress.member)),
+            Some(Finding::new(reason, Subject::named(Kind::Member, member_name(ledger, progress.member)),
                 message,
             ))
         })
@@ -328,7 +333,7 @@ fn subnets(ledger: &Ledger) -> Vec<Finding> {
         } else {
             Reason::SubnetFull
         };
-        Finding::new(reason, Subject::named("VSwitch", name), message).with_detail(part(&now))
+        Finding::new(reason, Subject::named(Kind::VSwitch, name), message).with_detail(part(&now))
     })
     .collect()
 }
@@ -341,7 +346,7 @@ fn quota(limit: &Limit) -> Option<Finding> {
     };
     let subject = Subject {
         cluster: limit.quota.cluster.to_string(),
-        ..Subject::named("Quota", &limit.quota.namespace)
+        ..Subject::named(Kind::Quota, &limit.quota.namespace)
     };
     Some(Finding::new(reason, subject, limit.warning()?).with_detail(limit.name))
 }
@@ -352,7 +357,7 @@ fn holders(ledger: &Ledger) -> impl Iterator<Item = Finding> {
         let message = format!(
             "the claim's address is in use by something else in the cloud; see `berthctl claim show {name}`"
         );
-        Finding::new(Reason::ClaimLost, Subject::named("Claim", name), message)
+        Finding::new(Reason::ClaimLost, Subject::named(Kind::Claim, name), message)
     });
     let silent = ledger.nodes().filter_map(|node| {
         ledger.last_session(node.id)?.expired.as_ref()?;
@@ -377,7 +382,7 @@ fn reservations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
             let message = format!(
                 "the reservation {range} of {owner} ends at {until}; to extend it, run `berthctl reservation set {range} --until TIME`"
             );
-            Some(Finding::new(Reason::ReservationEnding, Subject::named("VSwitch", &row.name), message).with_detail(range))
+            Some(Finding::new(Reason::ReservationEnding, Subject::named(Kind::VSwitch, &row.name), message).with_detail(range))
         })
     })
 }

@@ -4,6 +4,7 @@
 use super::Workloads;
 use crate::finding::{Finding, Subject};
 use berth_conventions::annotations::is_from_other_ipam;
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::id::{ClaimIdentity, ClaimKey};
 use berth_domain::row::{Claim, Policy};
@@ -50,7 +51,7 @@ impl Workloads<'_> {
         };
         Some(Finding::new(
             Reason::ClaimOrphaned,
-            Subject::named("Claim", name),
+            Subject::named(Kind::Claim, name),
             message,
         ))
     }
@@ -100,8 +101,8 @@ impl Workloads<'_> {
                 // A claim that was created by hand belongs to the namespace. If the operator cannot
                 // read CronJobs, all such claims do. A CronJob has no pods between its runs, so it
                 // would look as if it were gone.
-                let follows_workload =
-                    claim.first_add_wall_ms != 0 && self.facts.has_all(&name.cluster, "CronJob");
+                let follows_workload = claim.first_add_wall_ms != 0
+                    && self.facts.has_all(&name.cluster, &Kind::CronJob);
                 let gone = missing(if follows_workload { last_workload } else { "" })?;
                 (!self.is_asked_for(claim, key)).then_some(gone)
             }

@@ -3,6 +3,7 @@
 
 use super::Workloads;
 use crate::finding::{Finding, Subject};
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::capacity::near::edit_distance;
 use berth_domain::row::{Claim, ClaimTemplate};
@@ -19,7 +20,7 @@ impl Workloads<'_> {
         let missing = self
             .facts
             .missing_owner(&name.cluster, &name.namespace, &workload);
-        let exists = missing.is_none() && self.facts.has_all(&name.cluster, split(&workload).0);
+        let exists = missing.is_none() && self.facts.has_all(&name.cluster, &Kind::of(&workload));
         if exists && row.selector.is_none() || !self.is_idle(row) {
             return None;
         }
@@ -45,7 +46,7 @@ impl Workloads<'_> {
         // longer has them.
         let has_wrong_labels = is_known(&workload)
             || last_owners.any(|owners| workload.is_empty() && is_known(owners.workload()))
-            || workload.is_empty() && is_new && self.facts.has_all(&name.cluster, "CronJob");
+            || workload.is_empty() && is_new && self.facts.has_all(&name.cluster, &Kind::CronJob);
         let mut option = format!("--workload {}", meant.unwrap_or("KIND/NAME"));
         let cause = match missing {
             Some(missing) => format!("{missing} does not exist"),
@@ -55,13 +56,13 @@ impl Workloads<'_> {
             }
             // The operator does not report workloads of this kind, so we cannot tell whether this
             // one exists. Only report a mistake if there is a workload with a similar name.
-            None if is_new && !workload.starts_with("CronJob/") => {
+            None if is_new && Kind::of(&workload) != Kind::CronJob => {
                 format!("the workload is probably {}", meant?)
             }
             None => return None,
         };
         let subject = Subject {
-            kind: "IPClaimTemplate".into(),
+            kind: Kind::IPClaimTemplate,
             ..Subject::pod(&name.cluster, &name.namespace, &name.name)
         };
         let message = format!(
@@ -94,7 +95,7 @@ impl Workloads<'_> {
     /// Returns the workload that the template's author probably meant. That is the workload with
     /// the most similar name in the same namespace, skipping any that a template already names.
     fn meant_workload<'a>(&'a self, row: &ClaimTemplate, known: &'a [Workload]) -> Option<&'a str> {
-        let (kind, typed) = split(row.workload.as_str());
+        let (kind, typed) = Kind::split(row.workload.as_str());
         let has_template = |workload: &str| {
             self.ledger.claim_templates().any(|other| {
                 other.name.namespace == row.name.namespace
@@ -109,7 +110,7 @@ impl Workloads<'_> {
         );
         // If the template names a ReplicaSet, compare the name of its Deployment instead. A
         // Deployment's pods count as belonging to the Deployment, not to its ReplicaSet.
-        let parent = typed.rsplit_once('-').filter(|_| kind == "ReplicaSet");
+        let parent = typed.rsplit_once('-').filter(|_| kind == Kind::ReplicaSet);
         let typed = parent.map_or(typed, |(parent, _)| parent);
         let measured = all.map(|workload| (edit_distance(typed, split(workload).1), workload));
         let near = measured.filter(|(typos, workload)| {

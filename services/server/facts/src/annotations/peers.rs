@@ -8,6 +8,7 @@ use super::{ADDRESS_ANNOTATION, InterfaceAnnotation, Link, STATIC_ANNOTATION, VS
 use berth_conventions::annotations::{
     CALICO, KUBE_OVN, SPIDERPOOL, TERWAY_NETWORKS, TERWAY_RESERVATION,
 };
+use berth_conventions::kind::Kind;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,8 @@ pub fn find_for_interface(
         STATIC_ANNOTATION => terway(all, link).or_else(|| {
             // Spiderpool keeps the addresses of a StatefulSet's pods until the StatefulSet scales
             // down, so use the same retention policy.
-            let (name, _) = spiderpool(all, link).filter(|_| owner.starts_with("StatefulSet/"))?;
+            let (name, _) =
+                spiderpool(all, link).filter(|_| Kind::of(owner) == Kind::StatefulSet)?;
             Some((name, "scale-down".to_owned()))
         }),
         _ => None,

@@ -4,20 +4,17 @@
 use super::list::FACTS_MAX;
 use super::{Facts, NamedPod, PodFact};
 use crate::annotations::{CLAIM_ANNOTATION, VSWITCH_ANNOTATION};
+use berth_conventions::kind::Kind;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName, Namespace};
 use berth_domain::pod_networking::Labelled;
 use berth_domain::row::{Claim, LabelSelector};
-use berth_domain::workload::{Selection, split};
+use berth_domain::workload::Selection;
 use berth_proto::v1::{DeclaredFact, DeclaredState, WorkloadFact};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-pub const CLAIM: &str = "IPClaim";
-pub const TEMPLATE: &str = "IPClaimTemplate";
-pub const RULE: &str = "PodNetworking";
-pub const VSWITCH: &str = "VSwitch";
 /// A pod that started at most this long before a custom resource was created counts as part of the
 /// same installation. This is needed because Helm creates a release's custom resources last, so the
 /// release's pods can start earlier.
@@ -26,7 +23,7 @@ pub const HEAD_START_MS: u64 = 60_000;
 /// One of Berth's custom resources, such as an IPClaim or a VSwitch, as reported by the operator.
 #[derive(Clone, Debug)]
 pub struct Declared {
-    pub kind: String,
+    pub kind: Kind,
     /// The object's namespace. Empty for cluster-scoped kinds.
     pub namespace: String,
     pub name: String,
@@ -79,11 +76,11 @@ fn has_annotation_value(pod: &PodFact, annotation: &str, value: &str) -> bool {
 impl Declared {
     fn new(object: WorkloadFact, now_ms: u64) -> Self {
         let fact = object.declared.unwrap_or_default();
-        let (kind, name) = split(&object.name);
+        let (kind, name) = Kind::split(&object.name);
         let selector = |text: &Option<String>| LabelSelector::parse(text.as_ref()?).ok();
         let now_wall_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
         Self {
-            kind: kind.to_owned(),
+            kind,
             namespace: object.namespace,
             name: name.to_owned(),
             since_ms: now_ms,
@@ -115,7 +112,7 @@ impl Declared {
         Some(ClaimName {
             cluster: cluster.clone(),
             namespace: Namespace::new(&self.namespace).ok()?,
-            identity: self.claim.clone().filter(|_| self.kind == CLAIM)?,
+            identity: self.claim.clone().filter(|_| self.kind == Kind::IPClaim)?,
         })
     }
 
@@ -131,19 +128,19 @@ impl Declared {
             workload: &self.fact.workload,
             selector: self.pods.as_ref(),
         };
-        match (self.kind.as_str(), &self.claim) {
-            (CLAIM, Some(ClaimIdentity::Pod(name))) => *name == pod.name,
-            (CLAIM, Some(ClaimIdentity::Interface(interface))) => interface.pod == pod.name,
-            (CLAIM, Some(ClaimIdentity::Key(key))) => {
+        match (&self.kind, &self.claim) {
+            (Kind::IPClaim, Some(ClaimIdentity::Pod(name))) => *name == pod.name,
+            (Kind::IPClaim, Some(ClaimIdentity::Interface(interface))) => interface.pod == pod.name,
+            (Kind::IPClaim, Some(ClaimIdentity::Key(key))) => {
                 has_annotation_value(&pod.fact, CLAIM_ANNOTATION, key.as_str())
             }
-            (CLAIM, Some(ClaimIdentity::Egress(_))) => {
+            (Kind::IPClaim, Some(ClaimIdentity::Egress(_))) => {
                 let mut selector = self.pods.iter();
                 !is_reported || selector.all(|own| own.mismatch(&*pod.fact).is_none())
             }
-            (TEMPLATE, _) if is_reported => pod.fact.is_selected_by(selection),
-            (TEMPLATE, _) => selection.may_select(&pod.name),
-            (RULE, _) if self.pods.is_some() || self.namespaces.is_some() => {
+            (Kind::IPClaimTemplate, _) if is_reported => pod.fact.is_selected_by(selection),
+            (Kind::IPClaimTemplate, _) => selection.may_select(&pod.name),
+            (Kind::PodNetworking, _) if self.pods.is_some() || self.namespaces.is_some() => {
                 let fits = |selector: &Option<LabelSelector>, labels: &dyn Labelled| {
                     selector
                         .iter()
@@ -153,7 +150,7 @@ impl Declared {
                     || fits(&self.pods, &*pod.fact)
                         && fits(&self.namespaces, &*pod.namespace_labels)
             }
-            (VSWITCH, _) => has_annotation_value(&pod.fact, VSWITCH_ANNOTATION, &self.name),
+            (Kind::VSwitch, _) => has_annotation_value(&pod.fact, VSWITCH_ANNOTATION, &self.name),
             _ => false,
         }
     }
@@ -171,7 +168,7 @@ impl Declared {
     /// Returns a message that explains why this object is not in effect in the ledger, and how to
     /// fix that.
     pub fn describe_problem(&self) -> String {
-        let mut object = format!("{}.berth.io {}", self.kind.to_lowercase(), self.name);
+        let mut object = format!("{}.berth.io {}", self.kind.name().to_lowercase(), self.name);
         if !self.namespace.is_empty() {
             object += &format!(" --namespace {}", self.namespace);
         }
@@ -301,7 +298,7 @@ impl Facts {
         let namespace = claim.namespace.as_str();
         let declares = |object: &Declared| match &claim.identity {
             ClaimIdentity::Slot { template, .. } => {
-                object.kind == TEMPLATE && object.name == template.as_str()
+                object.kind == Kind::IPClaimTemplate && object.name == template.as_str()
             }
             identity => object.claim.as_ref() == Some(identity),
         };
@@ -335,7 +332,7 @@ impl Facts {
         &self,
         cluster: &ClusterName,
         namespace: &str,
-        kind: &str,
+        kind: Kind,
         name: &str,
     ) -> Option<Arc<Declared>> {
         let key = (namespace.to_owned(), format!("{kind}/{name}"));

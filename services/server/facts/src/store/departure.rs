@@ -3,6 +3,7 @@
 
 use super::list::{List, normalize_node_name};
 use super::{Facts, PodFact};
+use berth_conventions::kind::Kind;
 use berth_domain::Ledger;
 use berth_domain::id::NodeName;
 
@@ -81,5 +82,5 @@ impl List {
 }
 
 fn outlasts_a_drain(pod: &PodFact) -> bool {
-    pod.is_terminating || matches!(pod.owner.split_once('/'), Some(("DaemonSet" | "Node", _)))
+    pod.is_terminating || matches!(Kind::of(&pod.owner), Kind::DaemonSet | Kind::Node)
 }

@@ -8,8 +8,9 @@ use super::list::List;
 use crate::annotations::addresses::AddressList;
 use crate::annotations::{self, ADDRESS_ANNOTATION, CLAIM_ANNOTATION, peers};
 use crate::pod::{Interners, PodFact, PodTemplate};
+use berth_conventions::kind::Kind;
 use berth_domain::id::{ClaimName, ClusterName, Namespace, PodName};
-use berth_domain::workload::{split, stateful_set_of};
+use berth_domain::workload::stateful_set_of;
 use berth_proto::v1::WorkloadFact;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -105,7 +106,7 @@ impl Namer {
     }
 
     pub fn is_pod(&self) -> bool {
-        self.object.starts_with("Pod/")
+        Kind::of(&self.object) == Kind::Pod
     }
 
     fn terms(&self) -> Vec<Term> {
@@ -146,7 +147,7 @@ impl Namers {
         let object = Arc::<str>::from(format!("Pod/{name}"));
         let namer = pod.and_then(|pod| {
             let takes_lists = stateful_set_of(name).is_some()
-                && (pod.owner.is_empty() || pod.owner.starts_with("StatefulSet/"));
+                && (pod.owner.is_empty() || Kind::of(&pod.owner) == Kind::StatefulSet);
             Namer::read(Arc::clone(&object), Arc::clone(pod), 0, takes_lists)
         });
         self.replace(namespace, &object, namer);
@@ -170,7 +171,7 @@ impl Namers {
             }),
             ..PodFact::default()
         };
-        let takes_lists = workload.name.starts_with("StatefulSet/");
+        let takes_lists = Kind::of(&workload.name) == Kind::StatefulSet;
         let namer = Namer::read(
             Arc::clone(&object),
             Arc::new(pod),
@@ -204,10 +205,10 @@ impl Namers {
 /// Returns the owner that the workload's pods will have. Only the owner's kind is exact, which is
 /// enough because rules match owners only by kind.
 fn pod_owner(workload: &str) -> String {
-    match split(workload) {
-        ("CronJob", name) => format!("Job/{name}"),
-        ("Rollout", name) => format!("ReplicaSet/{name}"),
-        ("VirtualMachine", name) => format!("VirtualMachineInstance/{name}"),
+    match Kind::split(workload) {
+        (Kind::CronJob, name) => format!("Job/{name}"),
+        (Kind::Rollout, name) => format!("ReplicaSet/{name}"),
+        (Kind::VirtualMachine, name) => format!("VirtualMachineInstance/{name}"),
         _ => workload.to_owned(),
     }
 }

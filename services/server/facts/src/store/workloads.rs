@@ -6,6 +6,7 @@ use super::{FRESH_MS, Facts, OPERATOR_EPOCH_MIN, PodFact};
 use crate::annotations;
 use crate::pod::Interners;
 use crate::pod::PodTemplate;
+use berth_conventions::kind::Kind;
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClusterName, Namespace, Owners, PodIdentity, PodName};
 use berth_domain::pod_networking::Labelled;
@@ -127,13 +128,13 @@ impl List {
     /// Returns true if this list contains every workload of `kind`. A list from an operator always
     /// contains all Deployments and StatefulSets, because the operator cannot run without
     /// permission to read them.
-    fn has_all(&self, kind: &str) -> bool {
-        self.epoch >= OPERATOR_EPOCH_MIN && matches!(kind, "Deployment" | "StatefulSet")
+    fn has_all(&self, kind: &Kind) -> bool {
+        self.epoch >= OPERATOR_EPOCH_MIN && matches!(kind, Kind::Deployment | Kind::StatefulSet)
             || self.workload("", &format!("{kind}/")).is_some()
     }
 
     fn parent_of(&self, namespace: &str, owner: &str, labels: &PodLabels) -> Option<String> {
-        if let Some(set) = owner.strip_prefix("ReplicaSet/") {
+        if let (Kind::ReplicaSet, set) = Kind::split(owner) {
             let name = set.strip_suffix(labels.get(ROLLOUT_HASH)?.as_str())?;
             return Some(format!("Rollout/{}", name.strip_suffix('-')?));
         }
@@ -143,7 +144,8 @@ impl List {
         // The Job has not been reported yet, or the operator is not allowed to read Jobs. Guess the
         // CronJob from the Job's name.
         let guess = format!("CronJob/{}", workload::cron_job_of(owner)?);
-        (self.workload(namespace, &guess).is_some() || !self.has_all("CronJob")).then_some(guess)
+        (self.workload(namespace, &guess).is_some() || !self.has_all(&Kind::CronJob))
+            .then_some(guess)
     }
 
     /// Returns the owner of the pod's owner, or an empty string if there is none. This method reads
@@ -170,7 +172,7 @@ impl List {
     /// state, so call it before storing `fact`.
     pub(super) fn index_job_pod(&mut self, pod: &(Namespace, PodName), gone: bool, fact: &PodFact) {
         let job = |fact: &PodFact| {
-            let is_job = fact.owner.starts_with("Job/");
+            let is_job = Kind::of(&fact.owner) == Kind::Job;
             is_job.then(|| (pod.0.to_string(), fact.owner.clone()))
         };
         if let Some(job) = self.pods.get(pod).and_then(|before| job(before))
@@ -250,7 +252,7 @@ impl Facts {
     /// Returns `None` for a mirror pod, whose owner is a Node rather than a workload.
     pub fn owners(&self, cluster: &ClusterName, pod: &PodIdentity) -> Option<Owners> {
         let fact = self.last_known_pod(cluster, pod)?;
-        if fact.owner.is_empty() || fact.owner.starts_with("Node/") {
+        if fact.owner.is_empty() || Kind::of(&fact.owner) == Kind::Node {
             None
         } else if fact.parent.is_empty() || !fact.owner_group.is_empty() {
             Owners::new(&fact.qualified_owner()).ok()
@@ -302,14 +304,13 @@ impl Facts {
             } else if list.epoch >= OPERATOR_EPOCH_MIN && !list.namespaces.contains_key(namespace) {
                 Some(format!("namespace {namespace}"))
             } else {
-                list.has_all(workload::split(name).0)
-                    .then(|| name.to_owned())
+                list.has_all(&Kind::of(name)).then(|| name.to_owned())
             }
         })
     }
 
     /// Returns true if the cluster's reported state includes every workload of this `kind`.
-    pub fn has_all(&self, cluster: &ClusterName, kind: &str) -> bool {
+    pub fn has_all(&self, cluster: &ClusterName, kind: &Kind) -> bool {
         self.read_list(cluster, |list| Some(list.has_all(kind))) == Some(true)
     }
 

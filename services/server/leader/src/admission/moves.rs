@@ -5,6 +5,7 @@
 //! a DaemonSet replaces its pod immediately.
 
 use super::AdmissionGate;
+use berth_conventions::kind::Kind;
 use berth_domain::Ledger;
 use berth_domain::id::{NodeId, NodeName};
 use berth_domain::outcome::Refusal;
@@ -59,8 +60,7 @@ impl AdmissionGate {
     /// Returns true if the list has only pods that `kubectl drain` leaves on a node: DaemonSet pods
     /// and static pods. Pods that Kubernetes has already deleted are ignored.
     pub(crate) fn is_drained(&self, pods: &[Arc<Allocation>]) -> bool {
-        let survives_drain =
-            |owner: &str| owner.starts_with("DaemonSet/") || owner.starts_with("Node/");
+        let survives_drain = |owner: &str| matches!(Kind::of(owner), Kind::DaemonSet | Kind::Node);
         pods.iter().all(|row| {
             let fact = self
                 .reads

@@ -13,8 +13,9 @@ use super::needs::Needs;
 use super::node_load::{self, NodeLoad};
 use super::shares::{self, Demand, Stock};
 use super::{Cluster, resource, troubles};
+use crate::trouble::Trouble;
 use berth_conventions::resources::{MEMBER_ENI, NEW_ADDRESS, POD, is_address};
-use berth_proto::v1::{ListNodeResourcesResponse, NodeResource, NodeResources};
+use berth_proto::v1::{NodeResource, NodeResources};
 use berthd_allocator::eni_model::AddressKind;
 use berthd_facts::{NamedPod, SchedulingNode};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -57,22 +58,25 @@ struct RequestedResource<'a> {
     is_for_members: bool,
 }
 
+/// The resources that the nodes should advertise, and the reasons why some nodes offer less.
+pub struct Offers {
+    pub nodes: Vec<NodeResources>,
+    pub troubles: Vec<Trouble>,
+}
+
 /// Returns the nodes' extended resources for use after Berth's scheduling support has been switched
 /// off.
 ///
 /// Pending pods may still request Berth's resources, and a pod's requests cannot change. To let
 /// these pods be scheduled, every node offers an unlimited amount of whatever they request.
-pub(super) fn for_pending_pods(
-    nodes: &[SchedulingNode],
-    pods: &[NamedPod],
-) -> ListNodeResourcesResponse {
+pub(super) fn for_pending_pods(nodes: &[SchedulingNode], pods: &[NamedPod]) -> Offers {
     let names = requested(pods.iter().filter(|pod| pod.fact.node.is_empty()));
     let offer = |node: &SchedulingNode| NodeResources {
         node: node.name.to_string(),
         resources: names.iter().map(|name| unlimited(name)).collect(),
         missing_zone: String::new(),
     };
-    ListNodeResourcesResponse {
+    Offers {
         nodes: nodes.iter().map(offer).collect(),
         troubles: Vec::new(),
     }
@@ -83,7 +87,7 @@ pub(super) fn compute<'a>(
     nodes: &'a [SchedulingNode],
     pods: &'a [NamedPod],
     now_ms: u64,
-) -> ListNodeResourcesResponse {
+) -> Offers {
     let mut by_node: HashMap<&str, Vec<&NamedPod>> = HashMap::new();
     for pod in pods {
         by_node.entry(&pod.fact.node).or_default().push(pod);
@@ -139,7 +143,7 @@ pub(super) fn compute<'a>(
         missing_zone: missing_zone(cluster, offer.node).unwrap_or_default(),
         resources: offer.resources,
     });
-    ListNodeResourcesResponse {
+    Offers {
         nodes: nodes.collect(),
         troubles,
     }

@@ -5,11 +5,11 @@ use super::needs::Needs;
 use super::node_load::{self, NodeLoad, reason};
 use super::shares::Stock;
 use super::{Cluster, resource};
+use crate::trouble::{Subject, Trouble};
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{NodeName, PodNetworkingName};
 use berth_domain::row::Node;
-use berth_proto::v1::Trouble;
 use berthd_allocator::capacity::InstanceTypes;
 use berthd_allocator::eni_model::{NodeEnis, NodeSpec, Shortage};
 use berthd_allocator::router::CloudLimits;
@@ -159,11 +159,9 @@ pub(super) fn of_node(
     let of_node = closed
         .or_else(|| limit(load?, stock))
         .map(|(reason, rest)| Trouble {
-            kind: "Node".into(),
-            name: name.to_string(),
-            reason: reason.name().into(),
+            reason,
+            subject: Subject::node(name),
             message: format!("node {name} {rest}"),
-            ..Trouble::default()
         });
     let waiting = load
         .iter()
@@ -210,15 +208,11 @@ fn stuck(pod: &NamedPod, why: &str) -> Trouble {
         "was placed before Berth could tell the scheduler"
     };
     Trouble {
-        cluster: pod.cluster.to_string(),
-        kind: "Pod".into(),
-        namespace: namespace.to_string(),
-        name: name.to_string(),
-        reason: Reason::StuckOnNode.name().into(),
+        reason: Reason::StuckOnNode,
+        subject: Subject::pod(&pod.cluster, namespace, name),
         message: format!(
             "pod {namespace}/{name} cannot start on its node: {why}. The pod {cause}. To have it scheduled again, run `kubectl \
              --namespace {namespace} delete pod {name}`"
         ),
-        ..Trouble::default()
     }
 }

@@ -3,11 +3,13 @@
 use super::NetworkPolicies;
 use super::enforcement::{Enforcement, Gap, SETTLE_MS, UNCHOSEN};
 use super::nodes::Status;
+use berth_conventions::kind::Kind;
 use berth_conventions::reason::Reason;
 use berth_domain::id::{Namespace, PodName};
 use berth_policy::{Direction, ENTRIES_MAX, Pod, Policy};
-use berth_proto::v1::{NetworkPolicyMode, Trouble};
+use berth_proto::v1::NetworkPolicyMode;
 use berthd_facts::{Facts, Lookup};
+use berthd_leader::trouble::{Subject, Trouble};
 use berthd_replica::failure::Failure;
 use std::collections::{BTreeMap, HashSet};
 
@@ -33,11 +35,9 @@ impl NetworkPolicies {
         let mut firsts = Vec::from_iter(reuses.iter());
         firsts.dedup_by(|next, kept| next.node == kept.node);
         let troubles = firsts.into_iter().map(|reuse| Trouble {
-            kind: "Node".into(),
-            name: reuse.node.clone(),
-            reason: Reason::StalePolicyPeer.name().into(),
+            reason: Reason::StalePolicyPeer,
+            subject: Subject::node(&reuse.node),
             message: reuse.to_string(),
-            ..Trouble::default()
         });
         troubles.collect()
     }
@@ -96,14 +96,15 @@ impl Enforcement<'_> {
             self.find_gaps(facts, &policies, &mut found);
             self.find_truncated(facts, &policies, &mut found);
         }
-        let trouble = |((namespace, name, reason), message): ((_, _, Reason), _)| Trouble {
-            cluster: self.list.cluster.to_string(),
-            kind: "NetworkPolicy".into(),
-            namespace,
-            name,
-            reason: reason.name().into(),
+        let trouble = |((namespace, name, reason), message)| Trouble {
+            reason,
+            subject: Subject {
+                kind: Kind::NetworkPolicy,
+                cluster: self.list.cluster.to_string(),
+                namespace,
+                name,
+            },
             message,
-            ..Trouble::default()
         };
         found.0.into_iter().map(trouble).collect()
     }

@@ -6,10 +6,11 @@ use super::Decision;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::request::{AddressRequest, Pod};
+use berth_conventions::kind::Kind;
 use berth_domain::command::{ClaimNote, Command, NoteClaim};
 use berth_domain::row::{Claim, ClaimState};
 use berth_proto::v1::DeclaredState;
-use berthd_facts::declared::{CLAIM, Declared, RULE, TEMPLATE, VSWITCH, is_created_with_resource};
+use berthd_facts::declared::{Declared, is_created_with_resource};
 use berthd_facts::{Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -69,7 +70,7 @@ fn should_end_claim(
     // Pods may start before their objects are applied, and get addresses that those objects assign
     // to other pods. The ledger then keeps rejecting the objects until the pods' claims end.
     if let Some(object) = awaited {
-        let replaces_claim = object.kind == TEMPLATE && claim.name.pod().is_some()
+        let replaces_claim = object.kind == Kind::IPClaimTemplate && claim.name.pod().is_some()
             || object.claim(&add.key.cluster).as_ref() == Some(&claim.name);
         return replaces_claim
             && object.fact.state() == DeclaredState::Refused
@@ -126,7 +127,7 @@ fn awaited_object(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
             .iter()
             .any(|address| object.fact.addresses.contains(&address.to_string()));
         let concerns = if object.concerns(&pod, wishes.knows_owner) {
-            object.kind != TEMPLATE || !has_older
+            object.kind != Kind::IPClaimTemplate || !has_older
         } else {
             names_address && !has_older
         };
@@ -140,34 +141,39 @@ fn awaited_object(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
 fn delays_pod(object: &Declared, pod: &NamedPod, add: &Add, world: &World<'_>) -> bool {
     let view = world.view;
     let for_ms = world.now_ms.saturating_sub(object.since_ms);
-    match (object.fact.state(), object.kind.as_str()) {
-        (DeclaredState::Terminating, kind) => [CLAIM, TEMPLATE].contains(&kind) && for_ms < HOLD_MS,
-        (DeclaredState::Pending, RULE) => {
+    match (object.fact.state(), &object.kind) {
+        (DeclaredState::Terminating, kind) => {
+            matches!(kind, Kind::IPClaim | Kind::IPClaimTemplate) && for_ms < HOLD_MS
+        }
+        (DeclaredState::Pending, Kind::PodNetworking) => {
             for_ms < HOLD_MS
                 || !world
                     .facts
                     .is_needed_by_operator(&pod.cluster, &add.request.pod)
         }
         (DeclaredState::Pending, _) => true,
-        (_, RULE)
+        (_, Kind::PodNetworking)
             if view
                 .pod_networkings()
                 .all(|row| row.name.as_str() != object.name) =>
         {
             object.age_ms + for_ms < HOLD_MS
         }
-        (_, CLAIM) => {
+        (_, Kind::IPClaim) => {
             let claim = object
                 .claim(&pod.cluster)
                 .and_then(|name| view.claim(&name));
             claim.is_none_or(|claim| is_created_with_resource(claim, object.fact.created_wall_ms))
         }
-        (_, TEMPLATE) => !view
-            .claim_templates_of(&pod.cluster, &pod.namespace)
-            .any(|row| {
-                row.name.name.as_str() == object.name || pod.fact.is_selected_by(row.selection())
-            }),
-        (_, VSWITCH) => view.vswitches().all(|row| row.name.as_str() != object.name),
+        (_, Kind::IPClaimTemplate) => {
+            !view
+                .claim_templates_of(&pod.cluster, &pod.namespace)
+                .any(|row| {
+                    row.name.name.as_str() == object.name
+                        || pod.fact.is_selected_by(row.selection())
+                })
+        }
+        (_, Kind::VSwitch) => view.vswitches().all(|row| row.name.as_str() != object.name),
         _ => false,
     }
 }

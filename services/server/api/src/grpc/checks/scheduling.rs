@@ -14,10 +14,12 @@ pub(super) async fn node_resources(
     request: v1::ListNodeResourcesRequest,
 ) -> Result<v1::ListNodeResourcesResponse, Failure> {
     let network = network(request.network)?;
-    let mut answer = scheduling::node_resources(backend, network, request.switched_off).await?;
-    let findings = answer.troubles.into_iter().map(Finding::from);
-    answer.troubles = findings.map(Into::into).collect();
-    Ok(answer)
+    let offers = scheduling::node_resources(backend, network, request.switched_off).await?;
+    let findings = offers.troubles.into_iter().map(Finding::from);
+    Ok(v1::ListNodeResourcesResponse {
+        nodes: offers.nodes,
+        troubles: findings.map(Into::into).collect(),
+    })
 }
 
 pub(super) async fn placement(

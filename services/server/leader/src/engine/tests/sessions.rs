@@ -406,7 +406,7 @@ fn a_second_machine_is_refused() {
     });
 }
 
-/// Promise: a node that takes another one's address gets a tunnel epoch, and keeps it. Controls: the first holder, and an older agent.
+/// Promise: a node that takes another one's address gets a tunnel epoch, and keeps it. Controls: the first holder, and an agent without epochs.
 #[test]
 fn the_heir_of_an_address_gets_a_tunnel_epoch() {
     run(async {
