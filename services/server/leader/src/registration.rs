@@ -99,21 +99,6 @@ impl Opening {
         }
     }
 
-    /// Returns the identity under which to register a new node. `None` means that the node is
-    /// identified only by its name for now.
-    ///
-    /// Only agents of older releases get `Some`, because they send their machine ID as the node's
-    /// identity.
-    pub(crate) fn new_identity(&self) -> Option<&NodeIdentity> {
-        match self.former {
-            Former::Unreported => self.identity.as_ref(),
-            // The machine ID is recorded later, when the node opens its first session. Cloned
-            // machines can share a machine ID, so another node may register the same ID before
-            // then.
-            _ => None,
-        }
-    }
-
     /// Compares the calling machine with the machine that the node is registered to, by their
     /// identities and boot IDs. If the node is identified only by its name, any machine ID is
     /// acceptable.

@@ -56,21 +56,16 @@ impl Registration {
         zone: Option<Zone>,
     ) -> Result<RegisterNode, Failure> {
         let name = &opening.node;
-        let identity = opening.new_identity().cloned();
         let asked = (name.clone(), zone);
         let found = self.reads.read(move |ledger| {
             let (name, zone) = asked;
             let zone = Zones::of(ledger).zone_for_label(zone.as_ref()).cloned();
-            let is_free = |id: &NodeIdentity| other_name(ledger, id, &name).is_none();
-            // Ignore the identity if another node already has it, as happens with a cloned machine
-            // ID.
-            let identity = identity.filter(is_free);
             let checked = check_zone(ledger, zone);
             let warm_target =
                 { checked.as_ref() }.map_or(0, |zone| warm_target(ledger, zone, &name));
-            (identity, warm_target, checked)
+            (warm_target, checked)
         });
-        let (identity, warm_target, checked) = found.await?;
+        let (warm_target, checked) = found.await?;
         let zone = match checked {
             // A node that serves only secondary networks needs no vSwitch in its zone, because
             // those networks define their own subnets.
@@ -86,11 +81,12 @@ impl Registration {
         } else {
             warm_target
         };
-        let by_name = || NodeIdentity::new(name.as_str());
-        let by_name = by_name().map_err(|error| unregistered(name, error.to_string()));
+        // The node's name is its identity until its first session records the machine ID. Cloned
+        // machines can share that ID, so another node may have it by then.
+        let identity = NodeIdentity::new(name.as_str());
         Ok(RegisterNode {
             name: name.clone(),
-            identity: identity.map_or(by_name, Ok)?,
+            identity: identity.map_err(|error| unregistered(name, error.to_string()))?,
             zone,
             // An empty instance type is always valid.
             instance_type: InstanceType::new("").expect("allowed"),
