@@ -42,6 +42,7 @@ mod network_policy;
 mod network_policy_outage;
 mod network_policy_reports;
 mod network_problems;
+mod old_programs;
 mod omitted_fields;
 mod other_network;
 mod outside;

@@ -50,7 +50,7 @@ async fn the_version_waits_for_the_agents_of_ready_nodes() {
         source.say(report).await.expect("taken");
     }
     berthd.until("takes effect in 600 s");
-    // Its user agent is that of the first releases.
+    // Its user agent does not name this release.
     let mut rolled_back = SessionsClient::new(berthd.channel().await);
     rolled_back.renew(renewal).await.expect("renewed");
     berthd.until("1, the first on node ready");
