@@ -3,7 +3,7 @@
 use crate::address::{AddressRange, NetworkKind, Subnet};
 use crate::event::Writer;
 use crate::id::*;
-use crate::row::{Outside, Policy, Quota, RecoveryKind, ReportedBind};
+use crate::row::{Node, Outside, Policy, Quota, RecoveryKind, ReportedBind};
 use crate::stored::{Error, Input, Message, Output, stored};
 use crate::version::ClusterVersion;
 use std::net::IpAddr;
@@ -330,6 +330,23 @@ stored! {
         /// True if the node is added automatically from its Kubernetes Node object, rather than
         /// registered manually.
         pub joined: bool = 9 => late,
+    }
+}
+
+impl From<&Node> for RegisterNode {
+    /// Returns the command that registers a node with its current settings.
+    fn from(node: &Node) -> Self {
+        Self {
+            name: node.name.clone(),
+            identity: node.identity.clone(),
+            zone: node.zone.clone(),
+            instance_type: node.instance_type.clone(),
+            eni_slots: node.eni_slots,
+            addresses_per_eni: node.addresses_per_eni,
+            warm_target: node.warm_target,
+            pool: node.pool,
+            joined: node.joined,
+        }
     }
 }
 

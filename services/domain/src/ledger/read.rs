@@ -179,6 +179,12 @@ impl Ledger {
         self.vswitch(self.vswitches.named(name)?)
     }
 
+    /// Returns the vSwitch that has this ID in the cloud.
+    pub fn vswitch_with_cloud_id(&self, id: &str) -> Option<&Arc<VSwitch>> {
+        let has_id = |row: &VSwitch| row.cloud.as_ref().is_some_and(|cloud| cloud.as_str() == id);
+        self.vswitches().find(|row| has_id(row))
+    }
+
     /// Returns the vSwitch whose subnet contains the address.
     pub fn vswitch_containing(&self, address: IpAddr) -> Option<&Arc<VSwitch>> {
         self.vswitch(self.vswitches.containing(number(address))?)

@@ -266,28 +266,13 @@ impl Registration {
         };
         let register = RegisterNode {
             identity: machine,
-            ..registration_of(&known.node)
+            ..RegisterNode::from(&*known.node)
         };
         let why = "recorded the node's machine ID when its agent first connected";
         if let Err(failure) = self.register(opening, register, why).await {
             tracing::info!(node = %known.node.name, %failure, "cannot record the node's machine ID yet; Berth tries again \
                 when its agent next opens a session");
         }
-    }
-}
-
-/// Returns a `RegisterNode` command with the node's current settings, which would change nothing.
-fn registration_of(node: &Node) -> RegisterNode {
-    RegisterNode {
-        name: node.name.clone(),
-        identity: node.identity.clone(),
-        zone: node.zone.clone(),
-        instance_type: node.instance_type.clone(),
-        eni_slots: node.eni_slots,
-        addresses_per_eni: node.addresses_per_eni,
-        warm_target: node.warm_target,
-        pool: node.pool,
-        joined: node.joined,
     }
 }
 

@@ -85,7 +85,7 @@ async fn check_shows_a_refused_agent() {
         let mut warnings = listed.expect("a list").warnings.into_iter();
         warnings.find(|finding| finding.message.contains(STEP))
     };
-    let shown = eventually("the refusal is shown", &finding).await;
+    let shown = eventually("the refusal is shown", async || finding().await).await;
     assert_eq!([shown.kind, shown.name], ["Node", "worker-1"]);
     agent(&client, "worker-1").await;
     assert_eq!(finding().await, None);

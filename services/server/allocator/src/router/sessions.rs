@@ -7,8 +7,8 @@ use super::actors::TermActors;
 use crate::sessions::Gone;
 use berth_actors::{Reply, Unanswered};
 use berth_domain::command::{
-    Command, ExpireSession, FactsVersion, Proof, RegisterNode, Release, RemoveNode,
-    SetNodeCertificate, SetNodeEndpoint,
+    Command, ExpireSession, FactsVersion, Proof, Release, RemoveNode, SetNodeCertificate,
+    SetNodeEndpoint,
 };
 use berth_domain::id::{
     AttachmentKey, BootId, ClaimName, Generation, NodeId, Principal, Reason, SessionEpoch,
@@ -241,17 +241,7 @@ pub(super) fn node_cleanup_commands(node: &Node) -> Vec<Command> {
         node: node.id,
         confirmed_dead: true,
     });
-    let register = Command::RegisterNode(RegisterNode {
-        name: node.name.clone(),
-        identity: node.identity.clone(),
-        zone: node.zone.clone(),
-        instance_type: node.instance_type.clone(),
-        eni_slots: node.eni_slots,
-        addresses_per_eni: node.addresses_per_eni,
-        warm_target: node.warm_target,
-        pool: node.pool,
-        joined: false,
-    });
+    let register = Command::RegisterNode(node.into());
     if node.joined {
         vec![remove]
     } else {

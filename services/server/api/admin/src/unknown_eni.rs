@@ -113,13 +113,8 @@ fn check_unused(ledger: &Ledger, eni: &Eni) -> Result<VSwitchId, Failure> {
             eni.id
         )));
     }
-    let mut vswitches = ledger.vswitches();
-    let vswitch = vswitches
-        .find(|row| {
-            row.cloud
-                .as_ref()
-                .is_some_and(|id| id.as_str() == eni.vswitch.as_str())
-        })
+    let vswitch = ledger
+        .vswitch_with_cloud_id(eni.vswitch.as_str())
         .ok_or_else(|| {
             refused(
                 "this ENI is in none of this cluster's vSwitches; delete it in the cloud console",

@@ -122,7 +122,7 @@ impl Registration {
             .reads
             .read(move |ledger| RegisterNode {
                 warm_target: warm_target(ledger, &node.zone, &node.name),
-                ..super::registration_of(&node)
+                ..RegisterNode::from(&*node)
             })
             .await?;
         if register.warm_target == 0 {

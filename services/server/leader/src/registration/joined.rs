@@ -130,7 +130,7 @@ impl Joined {
         let is_stranded = *zone != node.zone && !node.zone.as_str().is_empty();
         is_stranded.then(|| RegisterNode {
             zone: zone.clone(),
-            ..super::registration_of(node)
+            ..RegisterNode::from(&**node)
         })
     }
 

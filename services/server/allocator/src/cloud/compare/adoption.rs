@@ -67,13 +67,8 @@ pub fn adoption(ledger: &Ledger, eni: &CloudEni) -> Result<AdoptEni, String> {
     if node.is_none() && eni.status != EniStatus::Available {
         return Err("it is neither detached nor in use on a node of this cluster; register its instance as a node, or detach it in the cloud console".into());
     }
-    let mut vswitches = ledger.vswitches();
-    let vswitch = vswitches
-        .find(|row| {
-            row.cloud
-                .as_ref()
-                .is_some_and(|id| id.as_str() == eni.vswitch.as_str())
-        })
+    let vswitch = ledger
+        .vswitch_with_cloud_id(eni.vswitch.as_str())
         .ok_or_else(|| {
             format!(
                 "its vSwitch is unknown; run `berthctl vswitch create NAME --cloud-id {}`",
