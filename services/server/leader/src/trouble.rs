@@ -1,4 +1,4 @@
-//! The form in which the scheduler's support and the NetworkPolicy service report a problem.
+//! Defines `Trouble`, in which scheduling and the NetworkPolicy service report a problem.
 //! `berthd-diagnostics` turns it into a finding.
 
 use berth_conventions::kind::Kind;

@@ -75,6 +75,7 @@ pub fn with_messages(gaps: impl IntoIterator<Item = FlowGap>) -> Vec<FlowGap> {
             all.extend(gaps.into_iter().map(|gap| with_message(gap, "between")));
         }
     }
+    all.sort_by(|first, second| first.cause.cmp(&second.cause));
     all
 }
 

@@ -8,7 +8,7 @@ use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::command::{CreateVSwitch, SetVSwitch};
 use berth_domain::id::CloudVSwitchId;
 use berth_domain::row::VSwitch;
-use berth_proto::v1::CreateVSwitchRequest;
+use berth_proto::v1::{self, CreateVSwitchRequest};
 use berthd_api::grpc::decode::{Decoded, invalid, optional_name};
 use berthd_replica::failure::Failure;
 
@@ -35,10 +35,7 @@ pub(crate) async fn complete_from_cloud(
         }
         return Ok(command(&request)?);
     };
-    fill(
-        &mut request.network_kind,
-        berth_proto::v1::NetworkKind::Vpc.as_str(),
-    );
+    fill(&mut request.network_kind, v1::NetworkKind::Vpc.as_str());
     let has_no_cidr = request.ipv4_cidr.is_empty() && request.ipv6_cidr.is_empty();
     let is_partial = wants_ipv6 || has_no_cidr || request.zone.is_empty();
     let cloud = &service.backend.cloud;
