@@ -88,6 +88,7 @@ fn is_on_tunnel(address: &str, lans: &BTreeSet<IpNet>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{BesideFact, Subject, of_network};
+    use berth_conventions::kind::Kind;
     use berth_conventions::reason::Severity;
 
     /// Promise: each side effect is a warning, which passes `check`. Calico on the uplink is no finding (the control).

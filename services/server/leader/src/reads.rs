@@ -222,7 +222,7 @@ impl Reads {
     }
 
     /// Returns an error unless this replica is the leader and its actors have started.
-    pub(crate) fn require_leader(&self) -> Result<(), Failure> {
+    pub fn require_leader(&self) -> Result<(), Failure> {
         let role = self.role();
         if !role.leads() {
             return Err(self.not_leader());

@@ -126,7 +126,7 @@ impl Checks for ChecksService {
         request: Request<ListTroublesRequest>,
     ) -> Result<Response<ListTroublesResponse>, Status> {
         let (_, request) = split_request(request)?;
-        let troubles = list_troubles::list(&self.backend, &self.findings, request).await?;
+        let troubles = list_troubles::list(&self.findings, request).await?;
         Ok(Response::new(troubles))
     }
 }

@@ -93,7 +93,7 @@ impl World {
             namespace: self.claim.namespace.to_string(),
             name: name.into(),
             gone,
-            pod_labels: [("app".into(), split(name).1.into())].into(),
+            pod_labels: [("app".into(), Kind::split(name).1.into())].into(),
             ..Default::default()
         }));
     }

@@ -5,12 +5,10 @@ use berth_domain::id::ClusterName;
 use berth_proto::v1;
 use berthd_diagnostics::leader::{Freshness, LeaderFindings};
 use berthd_diagnostics::lists;
-use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 
 pub(super) async fn list(
-    backend: &Backend,
     findings: &LeaderFindings,
     request: v1::ListTroublesRequest,
 ) -> Result<v1::ListTroublesResponse, Failure> {
