@@ -250,7 +250,8 @@ fn warning(row: &ClaimTemplate, replicas: u32) -> Option<String> {
              raise the slots to at least {replicas}"
         ));
     }
-    let surge = match Kind::of(workload.as_str()) {
+    let kind = Kind::of(workload.as_str());
+    let surge = match kind {
         Kind::Deployment | Kind::Rollout => replicas.saturating_mul(SURGE_PERCENT).div_ceil(100),
         _ => 0,
     };
