@@ -157,13 +157,6 @@ impl fmt::Display for ClusterVersion {
 // === impl VersionRange ===
 
 impl VersionRange {
-    /// The range that is assumed for a server that reports none. Such a server predates cluster
-    /// versions, and supports only version 1.
-    pub const UNSTATED: Self = Self {
-        lowest: V1,
-        highest: V1,
-    };
-
     /// Returns true if the version is within this range.
     pub fn contains(&self, version: ClusterVersion) -> bool {
         (self.lowest..=self.highest).contains(&version)

@@ -68,7 +68,6 @@ mod tests {
     use crate::apply::testing::{World, name, newest};
     use crate::command::Command;
     use crate::id::{FindingId, Principal, Reason};
-    use crate::version::{V7, V8};
 
     const END_MS: u64 = 1 << 42;
 
@@ -82,16 +81,10 @@ mod tests {
         Command::Acknowledge(Acknowledge { row: row.into() })
     }
 
-    /// Promise: acknowledgements need version 8, outlive a snapshot and are limited in number; ended ones make room.
+    /// Promise: acknowledgements outlive a snapshot and are limited in number; ended ones make room.
     #[test]
     fn acknowledgements_are_stored_and_bounded() {
-        let mut world = World::at(V7);
-        let early = world.refused(acknowledge(0));
-        assert!(
-            matches!(early, Refusal::VersionTooLow { needed: V8, .. }),
-            "{early}"
-        );
-        world.raise(newest());
+        let mut world = World::new();
         for node in 0..ROWS_MAX {
             world.done(acknowledge(node));
         }

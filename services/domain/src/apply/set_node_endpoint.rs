@@ -19,7 +19,7 @@ mod tests {
     use crate::command::{Command, SetNodeEndpoint};
     use crate::outcome::Refusal;
     use crate::row::NodeEndpoint;
-    use crate::version::{V5, V6, V7};
+    use crate::version::V5;
 
     fn set(world: &World, addresses: &[&str]) -> Command {
         let addresses = addresses.iter().map(|one| one.parse().expect("an address"));
@@ -35,17 +35,11 @@ mod tests {
         })
     }
 
-    /// Promise: an endpoint needs version 6, is written once, is hashed, and outlives a new registration and a snapshot.
+    /// Promise: an endpoint is written once, is hashed, and outlives a new registration and a snapshot.
     #[test]
     fn an_endpoint_is_written_once_and_kept() {
-        let mut world = World::at(V5);
+        let mut world = World::new();
         let command = set(&world, &["192.0.2.1", "2001:db8::1"]);
-        let early = world.refused(command.clone());
-        assert!(
-            matches!(early, Refusal::VersionTooLow { needed: V6, .. }),
-            "{early}"
-        );
-        world.raise(newest());
         let (mut other, elsewhere) = (World::at(V5), set(&world, &["192.0.2.2"]));
 
         other.raise(newest());
@@ -64,10 +58,10 @@ mod tests {
         );
     }
 
-    /// Promise: a node's networks need version 7, and outlive a snapshot.
+    /// Promise: a node's networks outlive a snapshot.
     #[test]
     fn networks_need_version_7() {
-        let mut world = World::at(V6);
+        let mut world = World::new();
         let endpoint = NodeEndpoint {
             addresses: vec![[192, 0, 2, 1].into()],
             vxlan_port: 0,
@@ -80,12 +74,6 @@ mod tests {
             node,
             endpoint: endpoint.clone(),
         });
-        let early = world.refused(command.clone());
-        assert!(
-            matches!(early, Refusal::VersionTooLow { needed: V7, .. }),
-            "{early}"
-        );
-        world.raise(newest());
         world.done(command);
         let restored = Ledger::from_records(world.ledger.records()).expect("whole");
         assert_eq!(restored.node(node).expect("there").endpoint, Some(endpoint));

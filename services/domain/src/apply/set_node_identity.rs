@@ -43,21 +43,17 @@ mod tests {
     use crate::apply::testing::*;
     use crate::command::{Command, OpenSession, SetNodeIdentity};
     use crate::id::{BootId, NodeIdentity, Revision};
-    use crate::version::V7;
 
-    /// Promise: a new identity needs version 8, and is never another node's or set under an open session.
+    /// Promise: a new identity is never another node's or set under an open session.
     #[test]
     fn only_a_silent_node_gets_a_new_identity() {
-        let mut world = World::at(V7);
+        let mut world = World::new();
         let node = world.nodes[0];
         let id = |text: &str| NodeIdentity::new(text).expect("an identity");
         let set = |text: &str| {
             let identity = id(text);
             Command::SetNodeIdentity(SetNodeIdentity { node, identity })
         };
-        let early = world.refused(set("new")).to_string();
-        assert!(early.contains("needs cluster version 8"), "{early}");
-        world.raise(newest());
         world.refused(set("i-2"));
         world.done(set("new"));
         assert!(world.ledger.node_identified(&id("new")).is_some());

@@ -17,23 +17,16 @@ mod tests {
     use crate::command::{Command, SetNodeUid};
     use crate::id::NodeUid;
     use crate::outcome::Refusal;
-    use crate::version::{V5, V6};
 
-    /// Promise: a uid needs version 6, is written once, and outlives a new registration and a snapshot.
+    /// Promise: a uid is written once, and outlives a new registration and a snapshot.
     #[test]
     fn a_uid_is_written_once_and_kept() {
-        let mut world = World::at(V5);
+        let mut world = World::new();
         let (node, uid) = (world.nodes[0], NodeUid::new("uid-1").expect("a uid"));
         let command = Command::SetNodeUid(SetNodeUid {
             node,
             uid: uid.clone(),
         });
-        let early = world.refused(command.clone());
-        assert!(
-            matches!(early, Refusal::VersionTooLow { needed: V6, .. }),
-            "{early}"
-        );
-        world.raise(newest());
         world.done(command.clone());
         let revision = world.ledger.revision();
         world.done(command);

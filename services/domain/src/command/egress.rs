@@ -4,7 +4,6 @@
 use crate::id::{ClaimId, NamespaceUid, NodeId, Revision, SessionEpoch};
 use crate::row::{EgressSpec, PortRange};
 use crate::stored::stored;
-use crate::version::{ClusterVersion, V11, V12, V13};
 
 stored! {
     /// Changes an egress claim, which is an address that pods share for outgoing connections. The
@@ -82,26 +81,5 @@ stored! {
         /// deleted. This has no effect if the claim has meanwhile been declared in a namespace
         /// with another UID.
         Suspend(uid: NamespaceUid = 1) = 13 hashed 13,
-    }
-}
-
-impl EgressChange {
-    /// Returns the cluster version that this change needs.
-    pub(super) fn min_version(&self) -> ClusterVersion {
-        match self {
-            Self::SetNamespace(_) | Self::Suspend(_) => V13,
-            Self::Configure(spec) if !spec.except.is_empty() => V12,
-            Self::Add { .. }
-            | Self::Drain { .. }
-            | Self::Return { .. }
-            | Self::ReportedAll { .. } => V12,
-            Self::Configure(_)
-            | Self::Grant(_)
-            | Self::Revoke(_)
-            | Self::Announce(_)
-            | Self::Confirm { .. }
-            | Self::NodeDead(_)
-            | Self::Reported { .. } => V11,
-        }
     }
 }

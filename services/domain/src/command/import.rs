@@ -2,7 +2,7 @@
 //! spreadsheet, or a node with its ENIs and pods.
 
 use super::{
-    Adopt, AdoptEni, Command, CreateClaim, CreateVSwitch, Note, NoteForeign, NoteVSwitch, Reclaim,
+    Adopt, AdoptEni, Command, CreateClaim, CreateVSwitch, NoteForeign, NoteVSwitch, Reclaim,
     RegisterNode,
 };
 use crate::Ledger;
@@ -64,37 +64,6 @@ impl Import {
 }
 
 impl ImportStep {
-    pub(super) fn has_overlay_fencing(&self) -> bool {
-        matches!(self, Self::CreateVSwitch(create) if create.overlay_fencing)
-    }
-
-    pub(super) fn needs_version_11(&self) -> bool {
-        match self {
-            Self::Note(command) => matches!(command.note, Note::AutoAssign(_)),
-            Self::CreateClaim(command) => command.name.is_egress(),
-            Self::DescribeClaim(command) => command.name.is_egress(),
-            _ => false,
-        }
-    }
-
-    pub(super) fn needs_version_8(&self) -> bool {
-        match self {
-            Self::AdoptEni(adopt) => adopt.has_own_groups,
-            Self::CreateVSwitch(create) => create.outside.needs_version_8(),
-            _ => false,
-        }
-    }
-
-    pub(super) fn needs_version_7(&self) -> bool {
-        match self {
-            Self::CreateVSwitch(create) => create.outside.is_set(),
-            Self::RegisterNode(_) | Self::NoteForeign(_) | Self::AdoptEni(_) | Self::Adopt(_) => {
-                true
-            }
-            _ => false,
-        }
-    }
-
     /// Converts the step into a command. For a claim, this looks up the vSwitch that contains its
     /// first address.
     pub fn command(self, ledger: &Ledger) -> Command {

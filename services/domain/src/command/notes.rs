@@ -48,17 +48,3 @@ stored! {
         AutoAssign(is_on: bool = 1) = 253 hashed 253,
     }
 }
-
-impl Note {
-    /// Returns true if this change uses a feature of cluster version 6: bulk reservations,
-    /// descriptions, or tags with spaces or non-ASCII characters.
-    pub(super) fn needs_version_6(&self) -> bool {
-        let is_plain = |key: &TagKey| key.as_bytes().iter().all(u8::is_ascii_graphic);
-        match self {
-            Self::Tags { set, remove } => {
-                !set.iter().all(Tag::is_plain) || !remove.iter().all(is_plain)
-            }
-            note => matches!(note, Self::ReserveAll(_) | Self::Describe(_)),
-        }
-    }
-}

@@ -117,14 +117,7 @@ stored! {
     }
 }
 
-impl Tag {
-    /// Returns true if the key and value are printable ASCII without spaces. Only such tags are
-    /// allowed on ENIs, and in clusters below cluster version 6.
-    pub fn is_plain(&self) -> bool {
-        let mut bytes = self.key.as_bytes().iter().chain(self.value.as_bytes());
-        bytes.all(u8::is_ascii_graphic)
-    }
-}
+impl Tag {}
 
 impl Reservation {
     /// Describes the reservation for users, as in "reserved for network-team (load balancers)".

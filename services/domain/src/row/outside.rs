@@ -92,10 +92,6 @@ impl Outside {
         self.announce != Announce::None
     }
 
-    pub(crate) fn needs_version_8(&self) -> bool {
-        !self.routers.is_empty()
-    }
-
     /// Hashes the settings unless they are the default, with a marker byte that distinguishes them
     /// from the other optional fields.
     pub(crate) fn hash_if_set(&self, to: &mut Writer<'_>) {

@@ -82,16 +82,10 @@ fn a_rule_closes_its_new_vswitch() {
     }
 }
 
-/// Promise: what an administrator has set stays, and needs version 11.
+/// Promise: what an administrator has set stays.
 #[test]
 fn the_setting_wins() {
-    let mut world = World::at(V10);
-    let early = world.refused(note("vsw-a", Note::AutoAssign(false)));
-    assert!(
-        matches!(early, Refusal::VersionTooLow { needed: V11, .. }),
-        "{early}"
-    );
-    world.raise(newest());
+    let mut world = World::new();
     create(&mut world, "10.1.0.0/28", announced(Announce::Link));
     world.done(note("office", Note::AutoAssign(true)));
     world.done(note("vsw-a", Note::AutoAssign(false)));

@@ -4,7 +4,6 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::V2;
 
 /// Promise: the intent is in the ledger before any call: the ENI is planned, its addresses are nobody else's.
 #[test]
@@ -166,23 +165,4 @@ fn nothing_goes_past_the_cloud() {
             address: ip("10.1.0.5")
         }
     );
-}
-
-/// Promise: below the cluster version that knows jobs nothing of the kind is in the log.
-#[test]
-fn older_members_never_meet_a_job() {
-    let mut world = World::at(V2);
-    let node = world.nodes[0];
-    let plan = Plan::DeleteEni {
-        eni: EniNumber(1),
-        trunk_too: false,
-    };
-    let refused = world.refused(Command::BeginJob(BeginJob { node, plan }));
-    assert!(matches!(
-        refused,
-        Refusal::VersionTooLow {
-            command: "begin-job",
-            ..
-        }
-    ));
 }

@@ -5,7 +5,6 @@ use crate::id::*;
 use crate::ledger::Chunk;
 use crate::outcome::Refusal;
 use crate::row::{BgpPeer, Community, NodeNames, Password};
-use crate::version::{V6, V7};
 use crate::{Ledger, invariant};
 
 const SECRET: &str = "correct horse";
@@ -146,14 +145,4 @@ fn communities_are_parsed() {
         let printed = text.parse::<Community>().ok().map(|one| one.to_string());
         assert_eq!(printed.as_deref(), expected);
     }
-}
-
-/// Promise: a peer needs cluster version 7.
-#[test]
-fn an_older_cluster_has_no_peers() {
-    let early = World::at(V6).refused(set_peer(tor()));
-    assert!(
-        matches!(early, Refusal::VersionTooLow { needed: V7, .. }),
-        "{early}"
-    );
 }

@@ -4,7 +4,7 @@ use crate::id::*;
 use crate::lending::{Pods, pods_needing_leader};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::*;
-use crate::version::{ClusterVersion, V10, V11};
+use crate::version::{ClusterVersion, V11};
 
 const ADDRESS: &str = "10.0.0.130";
 
@@ -206,16 +206,10 @@ fn the_claim_is_no_pods() {
     assert_eq!(Vec::from_iter(waiting.into_values()), [Pods::All]);
 }
 
-/// Promise: the claim needs cluster version 11 and an announced vSwitch.
+/// Promise: the claim needs an announced vSwitch.
 #[test]
 fn a_claim_that_cannot_work_is_refused() {
-    let mut world = World::at(V10);
-    let refusal = world.refused(create(&world));
-    assert!(matches!(
-        refusal,
-        Refusal::VersionTooLow { needed: V11, .. }
-    ));
-    world.raise(newest());
+    let mut world = World::new();
     let refusal = world.refused(create(&world)).to_string();
     assert!(
         refusal.contains("announce: link") || refusal.contains("NAT gateway"),

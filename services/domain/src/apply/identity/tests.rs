@@ -4,7 +4,6 @@ use crate::command::{Command, RemoveNode, SetNodeCertificate, SetRevoked};
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::Certificate;
-use crate::version::{V5, V6};
 
 const LIFETIME_MS: u64 = 1_000_000;
 
@@ -42,16 +41,10 @@ fn remove_with(world: &mut World, node: NodeId, certificate: Certificate) {
     }));
 }
 
-/// Promise: a revocation needs version 6, covers what it names, outlives a snapshot, and is taken back alone.
+/// Promise: a revocation covers what it names, outlives a snapshot, and is taken back alone.
 #[test]
 fn a_revocation_covers_what_it_names() {
-    let mut world = World::at(V5);
-    let early = world.refused(set("admin/bob", "", true));
-    assert!(
-        matches!(early, Refusal::VersionTooLow { needed: V6, .. }),
-        "{early}"
-    );
-    world.raise(newest());
+    let mut world = World::new();
     let both = |ledger: &Ledger, identity| {
         ["A1", "B2"].map(|serial| is_revoked(ledger, identity, &certificate(serial, 5)))
     };

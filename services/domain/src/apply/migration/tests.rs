@@ -6,7 +6,6 @@ use crate::id::*;
 use crate::invariant;
 use crate::outcome::Refusal;
 use crate::row::{Allocation, Announce, ClaimState, Policy};
-use crate::version::V5;
 use std::sync::Arc;
 
 const ADDRESS: &str = "10.0.0.7";
@@ -164,17 +163,6 @@ fn the_next_instance_waits_for_both_links() {
     let next = world.bind(start(&world, "next", 0));
     world.release(del(&world, &next));
     assert!(world.ledger.claim_named(&of_vm()).is_some());
-}
-
-/// Promise: no replica of an older release meets a virtual machine's claim.
-#[test]
-fn older_clusters_refuse() {
-    let mut world = World::at(V5);
-    let refusal = world.refused(Command::Bind(start(&world, "source", 0)));
-    assert!(
-        matches!(refusal, Refusal::VersionTooLow { .. }),
-        "{refusal}"
-    );
 }
 
 /// Promise (A1, negative control): a standby without its migration breaks the rule, and so does a migration without its standby.

@@ -5,7 +5,6 @@ use crate::invariant;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, ClaimState, Policy, Session};
-use crate::version::{V10, V11};
 
 /// Returns a world whose vSwitch has the fencing mode `lease` if `lease` is true,
 /// and `manual` otherwise.
@@ -425,16 +424,11 @@ fn ask_long_lease(world: &World) -> Command {
     })
 }
 
-/// Promise: a long lease needs version 11, and ends only when a later agent has fenced a later list.
+/// Promise: a long lease ends only when a later agent has fenced a later list.
 #[test]
 fn a_long_lease_lasts_until_the_next_agent_fences() {
     let (mut world, _) = fenced(true);
     let node = world.nodes[0];
-    let early = World::at(V10).refused(ask_long_lease(&world));
-    assert!(
-        matches!(early, Refusal::VersionTooLow { needed: V11, .. }),
-        "{early}"
-    );
     let earlier = world.ledger.revision();
     world.done(ask_long_lease(&world));
     for said in [Revision(0), earlier] {

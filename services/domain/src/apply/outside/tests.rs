@@ -4,7 +4,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::{Announce, NodeEndpoint, Outside};
-use crate::version::{V6, V7, V8, V10};
+use crate::version::V10;
 use crate::{Ledger, lending};
 
 fn office(outside: Outside) -> CreateVSwitch {
@@ -28,20 +28,14 @@ fn set_endpoint(world: &mut World, address: &str) {
     }));
 }
 
-/// Promise: settings need version 7, come with the vSwitch in one revision, and outlive other changes and a snapshot.
+/// Promise: settings come with the vSwitch in one revision, and outlive other changes and a snapshot.
 #[test]
 fn settings_are_stored() {
-    let mut world = World::at(V6);
+    let mut world = World::new();
     let outside = Outside {
         masquerade: Some(true),
         ..announced(Announce::Link)
     };
-    let early = world.refused(Command::CreateVSwitch(office(outside.clone())));
-    assert!(
-        matches!(early, Refusal::VersionTooLow { needed: V7, .. }),
-        "{early}"
-    );
-    world.raise(newest());
     let id = world.vswitch(office(outside.clone()));
     assert_eq!(world.ledger.revision().0, id.0);
     world.announce(Announce::Bgp);
@@ -195,35 +189,6 @@ fn with_routers(announce: Announce, routers: &str) -> Command {
         routers: routers.split(' ').map(ip).collect(),
         ..announced(announce)
     }))
-}
-
-/// Promise: routers, a peer's vSwitches and a node's MACs stay out of the log until cluster version 8.
-#[test]
-fn later_settings_need_version_8() {
-    let mut world = World::at(V7);
-    let mut peer = bgp_peer("tor", "192.168.50.1");
-    peer.vswitches.extend(VSwitchName::new("office"));
-    let endpoint = NodeEndpoint {
-        macs: Vec::from_iter(MacAddress::new("02:00:00:00:00:07")),
-        addresses: Vec::new(),
-        networks: vec![],
-        vxlan_port: 0,
-        tunnel_epoch: None,
-    };
-    let node = world.nodes[0];
-    let commands = [
-        with_routers(Announce::Link, "192.168.50.1"),
-        set_peer(peer),
-        Command::SetNodeEndpoint(SetNodeEndpoint { node, endpoint }),
-    ];
-    for command in commands.clone() {
-        let early = world.refused(command);
-        assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    }
-    world.raise(V8);
-    for command in commands {
-        world.done(command);
-    }
 }
 
 /// Promise: a router that nodes could not use, or that a pod could get, is refused.

@@ -100,15 +100,10 @@ fn end_pod(cloud: &mut Cloudy) {
 }
 
 /// Promise: an ENI comes with its pod and its claim, and later with an address that it got since. No other address is warm at once, and a
-/// repeat changes nothing. Below version 9 the command is refused.
+/// repeat changes nothing.
 #[test]
 fn an_eni_comes_with_what_is_on_it() {
-    let mut cloud = restored_at(V8);
-    let early = cloud
-        .world
-        .refused(shown(&cloud, Some("worker-5"), &[PRIMARY]));
-    assert!(matches!(early, Refusal::VersionTooLow { needed: V9, .. }));
-    cloud.world.raise(newest());
+    let mut cloud = restored_at(newest());
     recover(&mut cloud, Some("worker-5"), &[PRIMARY, PODS]);
     assert!(matches!(
         cloud.world.state(PRIMARY),

@@ -4,7 +4,7 @@ use crate::id::*;
 use crate::invariant;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, ClaimState, ClaimTemplate, Overflow, Policy};
-use crate::version::{ClusterVersion, V7, V8, V9};
+use crate::version::{ClusterVersion, V7, V8};
 use std::net::IpAddr;
 
 fn template(slots: u32, vswitch: VSwitchId) -> ClaimTemplate {
@@ -233,11 +233,6 @@ fn listed(slots: u32, vswitch: VSwitchId, list: &str) -> ClaimTemplate {
 fn a_slot_stays_in_its_list() {
     let mut world = world_at(V7, &["10.0.0.10"]);
     let row = listed(2, world.vswitch, "10.0.0.10-12");
-    let early = world.refused(set(row.clone(), &["10.0.0.11"]));
-    assert!(
-        matches!(early, Refusal::VersionTooLow { needed: V9, .. }),
-        "{early}"
-    );
     // Before cluster version 8, the ledger does not check that the policy allows this.
     let claim = world.ledger.claims().next().expect("one").id;
     world.done(Command::DeleteClaim(DeleteClaim {

@@ -5,10 +5,10 @@ use crate::command::{
     BindClaim, Command, CommandKind, CreateClaim, Header, Repair, SetClusterVersion,
 };
 use crate::event::{Chain, EventGroup};
-use crate::id::{ClaimId, ClusterId, PodName, Revision, VSwitchId};
+use crate::id::{ClaimId, ClusterId, ClusterName, PodName, Revision, VSwitchId};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Policy};
-use crate::version::{ClusterVersion, V1, V2, V4, V5, VersionRange, supported_versions};
+use crate::version::{ClusterVersion, V1, V2, V4, V5, V12, V13, supported_versions};
 use crate::{Ledger, invariant};
 
 fn set(to: ClusterVersion) -> Command {
@@ -25,24 +25,13 @@ fn repair() -> Command {
 /// is decided.
 #[test]
 fn a_newer_command_waits_for_its_version() {
-    let mut world = World::at(V1);
-    let refused = world.refused(repair());
-    assert_eq!(
-        refused,
-        Refusal::VersionTooLow {
-            command: "repair",
-            needed: V2,
-            current: V1
-        }
-    );
-    assert!(
-        refused
-            .to_string()
-            .contains("needs cluster version 2, but the cluster is at 1")
-    );
-    world.raise(V2);
-    let decided = world.refused(repair());
-    assert!(matches!(decided, Refusal::NotBroken { .. }), "{decided:?}");
+    let mut world = World::at(V12);
+    let command = Command::DeleteReporter(name("one", ClusterName::new));
+    let refused = world.refused(command.clone()).to_string();
+    let expected = "needs cluster version 13, but the cluster is at 12";
+    assert!(refused.contains(expected), "{refused}");
+    world.raise(V13);
+    world.done(command);
 }
 
 /// Promise: the version never goes back, with the reason said; the same one again changes nothing.
@@ -136,7 +125,6 @@ fn the_range_is_whole() {
     assert!(
         supported_versions().contains(V1) && supported_versions().contains(repair().min_version())
     );
-    assert!(!VersionRange::UNSTATED.contains(V2));
     assert!(!supported_versions().contains(ClusterVersion(supported_versions().highest.0 + 1)));
 }
 

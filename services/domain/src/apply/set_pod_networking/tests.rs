@@ -6,7 +6,6 @@ use crate::outcome::Refusal;
 use crate::row::{
     AllocationType, EniType, LabelSelector, PodNetworkingSpec, PodSelector, Policy, VSwitchChoice,
 };
-use crate::version::{V3, V4};
 
 fn set(text: &str, spec: PodNetworkingSpec) -> Command {
     Command::SetPodNetworking(SetPodNetworking {
@@ -191,15 +190,4 @@ fn what_cannot_be_is_refused() {
         ..PodNetworkingSpec::default()
     };
     cloud.world.done(set("everybody", everybody));
-}
-
-/// Promise: before every member can apply it a rule is refused with the version that it needs.
-#[test]
-fn an_older_cluster_has_none() {
-    let (mut cloud, _) = Cloudy::pooled_at(V3);
-    let said = cloud.world.refused(set("db", whole(cloud.vswitch)));
-    assert!(
-        matches!(said, Refusal::VersionTooLow { needed: V4, .. }),
-        "{said}"
-    );
 }

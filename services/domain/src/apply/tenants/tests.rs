@@ -5,7 +5,6 @@ use crate::id::*;
 use crate::lending::{self, Pods};
 use crate::outcome::Refusal;
 use crate::row::{Policy, Quota};
-use crate::version::{V5, V6};
 
 /// Of the namespace that the samples' pods are in.
 fn quota(addresses: Option<u32>, static_addresses: Option<u32>) -> Command {
@@ -102,13 +101,7 @@ fn a_low_quota_takes_nothing_away() {
 /// Promise: a quota of static addresses counts claims, also one on a running pod's address, and leaves dynamic ones alone.
 #[test]
 fn claims_have_a_limit_of_their_own() {
-    let mut world = World::at(V5);
-    let early = world.refused(quota(None, Some(1)));
-    assert!(
-        matches!(early, Refusal::VersionTooLow { needed: V6, .. }),
-        "{early}"
-    );
-    world.raise(newest());
+    let mut world = World::new();
     world.done(quota(None, Some(1)));
     world.claim("10.0.0.11", Policy::Never);
     world.bind(world.add("c1", "10.0.0.10"));

@@ -5,7 +5,7 @@ use crate::id::*;
 use crate::ledger::Chunk;
 use crate::outcome::Refusal;
 use crate::row::{NetworkRanges, Policy, Reservation, Tag};
-use crate::version::{V5, V6, V7};
+use crate::version::{V5, V6};
 use crate::{Ledger, invariant};
 
 fn note(note: Note) -> NoteVSwitch {
@@ -93,12 +93,6 @@ fn older_members_meet_nothing_new() {
         Command::NoteVSwitch(note(Note::Describe(Some(name("pods", Description::new))))),
         Command::Import(Import { steps: Vec::new() }),
     ];
-    for command in new.clone() {
-        assert!(matches!(
-            world.refused(command),
-            Refusal::VersionTooLow { .. }
-        ));
-    }
     world.raise(V6);
     for command in new.into_iter().chain([reserve(128)]) {
         world.done(command);
@@ -125,10 +119,10 @@ fn thousands_of_reservations_fit_a_snapshot() {
     assert_eq!(restored.counts(id), world.ledger.counts(id));
 }
 
-/// Promise: networks' ranges need version 7, the oldest make room for new ones, and all come back from a snapshot.
+/// Promise: the oldest ranges of networks make room for new ones, and all come back from a snapshot.
 #[test]
 fn ranges_of_networks_are_bounded_and_restored() {
-    let mut world = World::at(V6);
+    let mut world = World::new();
     let id = world.vswitch(big());
     let ranges = |network: &str| {
         Command::NoteVSwitch(note(Note::Ranges(NetworkRanges {
@@ -137,11 +131,6 @@ fn ranges_of_networks_are_bounded_and_restored() {
             ranges: (0..200).map(|place| reservation(place, "").range).collect(),
         })))
     };
-    assert!(matches!(
-        world.refused(ranges("a")),
-        Refusal::VersionTooLow { needed: V7, .. }
-    ));
-    world.raise(newest());
     for network in ["a", "b", "c"] {
         world.done(ranges(network));
     }
