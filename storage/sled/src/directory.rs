@@ -45,6 +45,8 @@ const HISTORY: &str = "events";
 /// database.
 const LEGACY: &str = "history";
 const SET_ASIDE: &str = "set-aside";
+/// The permission bits of the identity file and of notes, before the umask restricts them.
+const FILE_MODE: u32 = 0o666;
 
 /// The files and folders that a complete data directory must contain, in addition to the identity
 /// file.
@@ -343,16 +345,6 @@ impl Directory {
         }
         set_contents_aside(path)
     }
-}
-
-/// Upgrades a data directory from format 1 to format 2. First writes the new format number to the
-/// identity file. Then deletes the sled database in which format 1 kept the event history.
-pub(crate) fn upgrade_from_format_1(path: &Path) -> Result<(), Error> {
-    if let Some((_, identity)) = Identity::read(path)? {
-        identity.write(path)?;
-    }
-    tracing::info!(path = %path.display(), "removing the history that was kept for release 0.1.0");
-    remove_part(path, LEGACY)
 }
 
 /// Moves the directory's content into a new subfolder, and returns that subfolder. Used when the

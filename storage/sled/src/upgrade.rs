@@ -39,8 +39,8 @@ pub(crate) type UpgradeRecord = fn(&[u8]) -> Option<Vec<u8>>;
 
 /// The format versions of a data directory's layout. The version is stored in the identity file.
 ///
-/// A directory is only upgraded after the cluster version has been raised, which marks the upgrade
-/// of all servers as complete. Until then, the server can be rolled back to the previous release.
+/// A directory of format 1 is upgraded when its history is opened. A future step must wait until
+/// the cluster version has been raised, because until then the server can be rolled back.
 pub(crate) const DIRECTORY: FormatVersions<()> = FormatVersions {
     schema: "data directory",
     newest: 2,

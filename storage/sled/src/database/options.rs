@@ -9,8 +9,7 @@ use std::path::Path;
 /// The options for opening the raft log's database and the history.
 #[derive(Clone, Copy, Debug)]
 pub struct DatabaseOptions {
-    /// Selects whether sled optimizes for throughput or for disk space. `OVERVIEW.md` compares the
-    /// two.
+    /// Selects whether sled optimizes for throughput or for disk space.
     pub(crate) mode: Mode,
     /// The event history is split into volumes, each a data file with its index. A new volume is
     /// started after this many blocks.

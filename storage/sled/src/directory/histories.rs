@@ -9,7 +9,7 @@ use std::fs;
 
 impl Directory {
     /// Opens the history for writing and reading. It must be open only once at a time. A history in
-    /// the format of release 0.1.0 is copied to the current format first.
+    /// the format of release 0.1.0 is first copied to the current format, and then deleted.
     ///
     /// # Errors
     /// Returns `Damaged` if the history is corrupt or was copied from another data directory, or an
@@ -24,11 +24,12 @@ impl Directory {
         }
         let (mut writer, reader) = history::open_for(store, &path, options)?;
         if has_legacy {
-            writer.attach_legacy(store, &self.path.join(LEGACY), options)?
-        } else {
-            // Remove any remains of the old sled history, in case a crash interrupted its removal.
-            remove_part(&self.path, LEGACY)?
+            writer.copy_legacy(store, &self.path.join(LEGACY), options)?;
+            // This raises the directory's format number, so the old history is never read again.
+            self.identity.write(&self.path)?;
         }
+        // Do this at every start, because a crash may have interrupted the removal.
+        remove_part(&self.path, LEGACY)?;
         Ok((writer.with_lock(self.lock.clone()), reader))
     }
 

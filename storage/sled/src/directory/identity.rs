@@ -1,10 +1,11 @@
 //! The identity file, which records which cluster and member a data directory belongs to.
 
+use super::FILE_MODE;
 use crate::Error;
-use crate::database::sync_directory;
 use crate::upgrade::DIRECTORY;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use berth_conventions::atomic_file::{self, DRAFT_SUFFIX};
+use std::fs;
+use std::io;
 use std::path::Path;
 use uuid::Uuid;
 
@@ -12,7 +13,6 @@ use uuid::Uuid;
 pub const FORMAT: u32 = DIRECTORY.newest;
 
 const FILE: &str = "identity";
-const TEMPORARY_FILE: &str = "identity.new";
 
 /// The cluster, member and store ids of a data directory. They are stored in a text file with one
 /// `name value` pair per line, followed by a checksum.
@@ -61,21 +61,14 @@ impl Identity {
         Ok(Some((format, identity)))
     }
 
-    /// Writes the identity file atomically, through a temporary file and a rename. It is durable on
-    /// return.
+    /// Writes the identity file atomically. It is durable on return.
     pub(super) fn write(&self, directory: &Path) -> Result<(), Error> {
-        let temporary = directory.join(TEMPORARY_FILE);
         let path = directory.join(FILE);
-        let mut file = File::create(&temporary).map_err(Error::io("create", &temporary))?;
-        file.write_all(self.text(FORMAT).as_bytes())
-            .map_err(Error::io("write", &temporary))?;
-        file.sync_all().map_err(Error::io("sync", &temporary))?;
-        fs::rename(&temporary, &path).map_err(Error::io("rename", &temporary))?;
-        sync_directory(directory)
+        atomic_file::write(&path, FILE_MODE, self.text(FORMAT)).map_err(Error::io("write", &path))
     }
 
     pub(super) fn remove(directory: &Path) -> Result<(), Error> {
-        for name in [FILE, TEMPORARY_FILE] {
+        for name in [FILE, &format!("{FILE}{DRAFT_SUFFIX}")] {
             let path = directory.join(name);
             if path.exists() {
                 fs::remove_file(&path).map_err(Error::io("remove", &path))?;

@@ -1,10 +1,10 @@
 //! A note is a small text file in the data directory with hints for the next start. Correctness
 //! never depends on it, so a damaged note is treated like a missing one.
 
+use super::FILE_MODE;
 use crate::Error;
-use crate::database::sync_directory;
-use std::fs::{self, File};
-use std::io::Write;
+use berth_conventions::atomic_file;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 const FILE: &str = "note";
@@ -47,15 +47,9 @@ impl Note {
     /// # Errors
     /// Returns an IO error. Such a failure does not affect the rest of the store.
     pub fn write(&self, text: &str) -> Result<(), Error> {
-        let temporary = self.directory.join(format!("{}.new", self.file));
-        let mut file = File::create(&temporary).map_err(Error::io("create", &temporary))?;
-        let whole = format!("{text}\nchecksum {}\n", checksum(text));
-        file.write_all(whole.as_bytes())
-            .map_err(Error::io("write", &temporary))?;
-        file.sync_all().map_err(Error::io("sync", &temporary))?;
         let path = self.directory.join(self.file);
-        fs::rename(&temporary, &path).map_err(Error::io("rename", &temporary))?;
-        sync_directory(&self.directory)
+        let whole = format!("{text}\nchecksum {}\n", checksum(text));
+        atomic_file::write(&path, FILE_MODE, whole).map_err(Error::io("write", &path))
     }
 }
 

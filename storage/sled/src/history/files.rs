@@ -75,7 +75,8 @@ impl Files {
     /// is durable on return.
     pub(super) fn create(&self, volume: u64, extension: &str, bytes: &[u8]) -> Result<File, Error> {
         // Open the folder first, so that running out of file descriptors fails before anything has
-        // changed.
+        // changed, and with the errno that lets the caller postpone the work. `atomic_file`
+        // guarantees neither.
         let folder = File::open(&self.path).map_err(Error::io("open", &self.path))?;
         let draft = self.path.join("draft");
         let mut file = File::create(&draft).map_err(Error::io("create", &draft))?;

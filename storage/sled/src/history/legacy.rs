@@ -1,29 +1,18 @@
-//! Support for the event history of release 0.1.0, which is stored in a sled database.
-//!
-//! At startup, records that exist only in that database are copied into the current history files.
-//! After that, each commit is also written to the old database, so that a rollback to release 0.1.0
-//! remains possible. [`HistoryWriter::remove_legacy`] deletes the old database once no rollback is
-//! needed.
+//! Reads the event history of release 0.1.0, which is stored in a sled database, and copies it into
+//! the current history files.
 
 mod format;
 #[cfg(test)]
 mod tests;
 
-use super::block::BLOCK_BYTES;
 use super::head::Head;
-use super::{HistoryReader, HistoryWriter, Order, Query, Record, Through};
+use super::{HistoryWriter, Record};
 use crate::database::Database;
 use crate::{DatabaseOptions, Error};
-use format::{LegacyHead, Segment};
+use format::Segment;
 use std::path::Path;
 use uuid::Uuid;
 
-/// The most segments (runs of records) that we append to the history of release 0.1.0. That many
-/// segments hold 1 GiB of records.
-///
-/// There are two reasons for a limit. We never delete old records from that database. We also do
-/// not index the new segments, so after a rollback, release 0.1.0 must read them all at startup.
-const SEGMENTS_MAX: usize = 16_384;
 /// How many records are copied per commit when converting the old-format history. That many records
 /// take a few MiB.
 const COMMIT_RECORDS: usize = 16_384;
@@ -32,46 +21,24 @@ const COMMIT_RECORDS: usize = 16_384;
 #[derive(Debug)]
 pub(super) struct Legacy {
     database: Database,
-    head: LegacyHead,
-    /// The records of the last segment (a run of records that are stored together), if it is not
-    /// full yet. Each commit rewrites that segment until it is full.
-    open: Vec<Record>,
-    open_bytes: usize,
+    head: Head,
 }
 
 impl HistoryWriter {
-    /// Opens the old-format history (release 0.1.0) at `path`, and copies its newer records into
-    /// this history. From then on, each commit is also written to the old-format history.
-    pub(crate) fn attach_legacy(
+    /// Opens the old-format history (release 0.1.0) at `path`, and copies the records that this
+    /// history lacks. They are durable on return.
+    pub(crate) fn copy_legacy(
         &mut self,
         store: Uuid,
         path: &Path,
         options: DatabaseOptions,
     ) -> Result<(), Error> {
-        let mut legacy = Legacy::open(store, path, options)?;
-        if legacy.head.common.through.revision > self.head.through.revision {
+        let legacy = Legacy::open(store, path, options)?;
+        if legacy.head.through.revision > self.head.through.revision {
             tracing::info!(path = %path.display(), "copying the history into its new format");
             legacy.copy_to(self)?;
         }
-        legacy.catch_up_with(&HistoryReader::new(self.shared.clone()))?;
-        self.legacy = Some(legacy);
         Ok(())
-    }
-
-    /// Deletes the copy of the history that was kept for a rollback to release 0.1.0, if there is
-    /// one. That release can no longer open the data directory afterwards.
-    ///
-    /// # Errors
-    /// Returns an IO error if the files cannot be changed.
-    pub fn remove_legacy(&mut self) -> Result<(), Error> {
-        let Some(path) = self
-            .legacy
-            .take()
-            .map(|legacy| legacy.database.path().to_owned())
-        else {
-            return Ok(());
-        };
-        self.guarded(|_| crate::directory::upgrade_from_format_1(path.parent().unwrap_or(&path)))
     }
 }
 
@@ -80,17 +47,15 @@ impl Legacy {
         let database = Database::open(path, options)?;
         database.check_or_set_owner(store)?;
         Ok(Self {
-            head: LegacyHead::read(&database)?,
+            head: format::read_head(&database)?,
             database,
-            open: Vec::new(),
-            open_bytes: 0,
         })
     }
 
     /// Checks that no segment of the old-format history is missing, and returns the history's
     /// metadata.
     pub(super) fn checked_head(&self) -> Result<Head, Error> {
-        self.segments().map(|_| self.head.common.clone())
+        self.segments().map(|_| self.head.clone())
     }
 
     /// Calls `take` with each record from revision `first` on, in order.
@@ -116,7 +81,6 @@ impl Legacy {
         let segments = Segment::list(&self.database)?;
         let stored = segments.iter().map(|segment| (segment.first, segment.last));
         self.head
-            .common
             .check_coverage(stored)
             .map_err(|what| self.database.damaged(what))?;
         Ok(segments)
@@ -126,7 +90,7 @@ impl Legacy {
     /// has. The copy is committed in steps, and each commit leaves a valid history. After a crash,
     /// copying therefore resumes where it stopped.
     fn copy_to(&self, writer: &mut HistoryWriter) -> Result<(), Error> {
-        let head = &self.head.common;
+        let head = &self.head;
         let segments = self.segments()?;
         if head.floor > writer.head.through.revision + 1 {
             writer.head.through.revision = head.floor - 1;
@@ -154,7 +118,7 @@ impl Legacy {
     /// in `writer`. These are gaps, whose records are missing on this replica, and ranges of
     /// revision numbers that were never used.
     fn copy_holes(&self, writer: &mut HistoryWriter) {
-        let from = &self.head.common;
+        let from = &self.head;
         let to = &mut writer.head;
         loop {
             let first = to.through.revision + 1;
@@ -177,67 +141,5 @@ impl Legacy {
                 return;
             }
         }
-    }
-
-    /// Brings the old-format history up to date, by appending the newer records from `reader` and
-    /// committing them.
-    ///
-    /// Stops at the first revision that `reader` lacks. After a rollback, release 0.1.0 would fetch
-    /// the remaining records itself.
-    pub(super) fn catch_up_with(&mut self, reader: &HistoryReader) -> Result<(), Error> {
-        while self.head.unindexed.len() < SEGMENTS_MAX {
-            let next = self.head.common.through.revision + 1;
-            let query = Query {
-                first_revision: next,
-                order: Order::OldestFirst,
-                limit: 1024,
-                ..Query::default()
-            };
-            let found = reader.range(&query)?.records.into_iter().zip(next..);
-            let records: Vec<_> = found
-                .map_while(|(record, due)| (record.revision == due).then_some(record))
-                .collect();
-            if records.is_empty() {
-                break;
-            }
-            self.append(records)?;
-        }
-        Ok(())
-    }
-
-    fn append(&mut self, records: Vec<Record>) -> Result<(), Error> {
-        let mut batch = sled::Batch::default();
-        for record in records {
-            let index = self
-                .head
-                .common
-                .through
-                .index
-                .max(record.index.saturating_sub(1));
-            self.head.common.through = Through {
-                revision: record.revision,
-                index,
-                chain: record.chain,
-            };
-            if self.open.is_empty() {
-                self.head.unindexed.push(record.revision);
-            }
-            self.open_bytes += record.body.len();
-            self.open.push(record);
-            if self.open_bytes >= BLOCK_BYTES {
-                Segment::put(&self.database, &mut batch, &std::mem::take(&mut self.open));
-                self.open_bytes = 0;
-            }
-        }
-        Segment::put(&self.database, &mut batch, &self.open);
-        if self.head.unindexed.len() >= SEGMENTS_MAX {
-            tracing::warn!(
-                "the copy of the history kept for a rollback to release 0.1.0 is full and is no longer updated; finish the upgrade \
-                 (`berthctl version show` says what it is waiting for)"
-            );
-        }
-        self.head.common.sequence += 1;
-        self.database.apply(batch, &self.head.encode())?;
-        self.database.commit(self.head.common.sequence)
     }
 }

@@ -2,10 +2,9 @@
 
 use super::head::Head;
 use super::index::Index;
-use super::legacy::Legacy;
 use super::state::Shared;
 use super::volume::Volume;
-use super::{HistoryReader, KEY_BYTES_MAX, Record, Through};
+use super::{KEY_BYTES_MAX, Record, Through};
 use crate::database::Witness;
 use crate::{DatabaseOptions, Error};
 use rustix::io::Errno;
@@ -28,7 +27,6 @@ pub struct HistoryWriter {
     /// The history's metadata as the next commit will write it.
     pub(super) head: Head,
     pub(super) volume: Volume,
-    pub(super) legacy: Option<Legacy>,
     witness: Witness,
     options: DatabaseOptions,
     /// The raft index and the running hash of each record that was appended but is not committed
@@ -49,7 +47,6 @@ impl HistoryWriter {
             shared,
             head,
             volume,
-            legacy: None,
             witness,
             options,
             buffer: Vec::new(),
@@ -187,12 +184,7 @@ impl HistoryWriter {
         {
             defer_if_out_of_descriptors(self.begin_volume())?;
         }
-        match &mut self.legacy {
-            Some(legacy) => defer_if_out_of_descriptors(
-                legacy.catch_up_with(&HistoryReader::new(self.shared.clone())),
-            ),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Writes the index of the current volume (data file), and starts the next volume. The index is

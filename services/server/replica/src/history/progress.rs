@@ -4,10 +4,9 @@
 
 use berth_domain::event::Chain;
 use berth_domain::id::Revision;
-use berth_domain::version::{ClusterVersion, V5};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::watch;
 
 /// The server refuses new work while the events of more than this many revisions are waiting to be
@@ -35,7 +34,6 @@ pub struct Progress {
     changed: Condvar,
     through: watch::Sender<Revision>,
     waiters: AtomicUsize,
-    is_upgraded: AtomicBool,
     last_clock_change: AtomicU64,
     /// Code that reads the whole history holds a clone of this guard. No old events are deleted
     /// while any clone exists.
@@ -68,22 +66,9 @@ impl Progress {
             changed: Condvar::new(),
             through: watch::Sender::new(through),
             waiters: AtomicUsize::new(0),
-            is_upgraded: AtomicBool::new(false),
             last_clock_change: AtomicU64::new(0),
             retention_guard: Arc::default(),
         }
-    }
-
-    /// Tells the history's writer the ledger's current cluster version. The writer keeps a second
-    /// copy of the history for a rollback to release 0.1.0, until the version rules that out.
-    pub(crate) fn record_version(&self, version: ClusterVersion) {
-        self.is_upgraded.store(version >= V5, Ordering::Relaxed);
-    }
-
-    /// Returns true if the cluster version is too high for release 0.1.0. The copy of the history
-    /// that is kept for a rollback to that release can then be deleted.
-    pub(super) fn is_upgraded(&self) -> bool {
-        self.is_upgraded.load(Ordering::Relaxed)
     }
 
     /// Records that the clock may have jumped at `revision`, so that readers search the history for

@@ -332,9 +332,6 @@ impl Work {
         );
         self.since = None;
         durable(through.index);
-        if self.progress.is_upgraded() {
-            self.store.remove_legacy()?;
-        }
         Ok(())
     }
 }
