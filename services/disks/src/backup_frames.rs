@@ -5,10 +5,9 @@ use berth_proto::log::v1;
 use prost::Message;
 use std::io::{self, Read};
 
-/// The first bytes of a backup file in the original, uncompressed format.
+/// The first bytes of a backup file in the original, uncompressed format, which is only read.
 pub const MAGIC: &[u8; 8] = b"BERTHBK1";
-/// The first bytes of a backup file that may have compressed frames or no history. Releases up to
-/// 0.7.0 cannot read this format.
+/// The first bytes of a backup file that may have compressed frames or no history.
 const COMPACT_MAGIC: &[u8; 8] = b"BERTHBK2";
 /// The flag that is set in a frame's kind byte if its payload is compressed.
 const COMPRESSED: u8 = 128;
@@ -93,7 +92,6 @@ pub struct Frame {
 /// frame records those totals.
 #[derive(Debug)]
 pub struct FrameWriter {
-    is_compact: bool,
     hasher: blake3::Hasher,
     bytes: u64,
     frames: u64,
@@ -101,19 +99,20 @@ pub struct FrameWriter {
     pub waiting: Vec<u8>,
 }
 
-impl FrameWriter {
-    pub fn new(is_compact: bool) -> Self {
+impl Default for FrameWriter {
+    fn default() -> Self {
         let mut writing = Self {
-            is_compact,
             hasher: blake3::Hasher::new(),
             bytes: 0,
             frames: 0,
             waiting: Vec::new(),
         };
-        writing.put(if is_compact { COMPACT_MAGIC } else { MAGIC });
+        writing.put(COMPACT_MAGIC);
         writing
     }
+}
 
+impl FrameWriter {
     fn put(&mut self, bytes: &[u8]) {
         self.hasher.update(bytes);
         self.bytes += bytes.len() as u64;
@@ -121,7 +120,7 @@ impl FrameWriter {
     }
 
     pub fn frame(&mut self, kind: Kind, payload: &[u8]) {
-        if self.is_compact && matches!(kind, Kind::Ledger | Kind::History) {
+        if matches!(kind, Kind::Ledger | Kind::History) {
             self.put(&compress(kind, payload));
         } else {
             self.put(&encode(kind, payload));
@@ -331,7 +330,7 @@ mod tests {
         #[test]
         fn fuzz_backups(at in any::<prop::sample::Index>(), noise in prop::collection::vec(any::<u8>(), 0..20)) {
             let frames = [(Kind::Header, &b"head"[..]), (Kind::Ledger, b"rows"), (Kind::End, b"")];
-            let mut writing = FrameWriter::new(noise.len() % 2 == 0);
+            let mut writing = FrameWriter::default();
             frames.iter().for_each(|(kind, payload)| writing.frame(*kind, payload));
             let mut file = writing.waiting;
             let at = at.index(file.len());

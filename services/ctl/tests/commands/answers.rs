@@ -142,7 +142,7 @@ fn a_backup_is_verified_without_berthd() {
             .output()
             .expect("berthctl runs")
     };
-    let mut writer = FrameWriter::new(true);
+    let mut writer = FrameWriter::default();
     writer.frame(Kind::Header, b"");
     writer.frame(Kind::Ledger, b"rows");
     writer.end();

@@ -105,7 +105,6 @@ impl Reads {
                 with_facts: machine.with_facts().clone(),
                 member: status.member,
                 history,
-                is_compact: true,
             })
         });
         typed(self.query_stale(query).await)

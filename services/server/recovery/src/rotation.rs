@@ -24,10 +24,6 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
-/// A backup without compression can be up to this many times as large as the history's files, which
-/// are compressed.
-const PLAIN_FACTOR: u64 = 3;
-
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -152,10 +148,6 @@ impl Rotation {
     /// loses the backups anyway, and copies of the history must not take the space that the server
     /// needs for its own data.
     async fn trim_older(&self, older: &Older, kept: &[Name], source: &Source) -> bool {
-        // The releases of older cluster versions cannot read a backup without a history.
-        if !source.is_compact {
-            return true;
-        }
         let is_spare = |name: &&Name| Some(*name) != older.newest_intact.as_ref();
         // The backup from before the latest upgrade keeps its history while there is room, because
         // the older release cannot take the history from a newer backup.
@@ -221,14 +213,13 @@ impl Rotation {
         name: &Name,
         older: &mut Older,
     ) -> Result<(), Error> {
-        let factor = if source.is_compact { 1 } else { PLAIN_FACTOR };
         let last_bytes = older
             .newest_intact
             .as_ref()
             .map_or(0, |last| self.size_bytes(last));
         // Estimate the size from the last backup, but cap it by the history's current size, because
         // the history may have shrunk since.
-        let expected_bytes = last_bytes.min(source.history.store.size_bytes() * factor);
+        let expected_bytes = last_bytes.min(source.history.store.size_bytes());
         let failed = || archive::Error::disk("write", &self.partial);
         let mut file = self.create_partial()?;
         let room = self.disk_space();

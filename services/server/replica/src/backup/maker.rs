@@ -32,8 +32,6 @@ pub struct Source {
     /// The member id of the replica that makes the backup.
     pub member: u64,
     pub history: Reader,
-    /// Whether to compress the backup's frames. This requires cluster version 11.
-    pub is_compact: bool,
 }
 
 /// One piece of the backup file, with the progress so far. The pieces are delivered in order.
@@ -93,7 +91,7 @@ async fn make(source: Source, with_history: bool, sender: &Sender) -> Result<(),
         floor = Revision(revision.0 + 1);
     }
     let mut making = BackupInProgress {
-        file: FrameWriter::new(source.is_compact),
+        file: FrameWriter::default(),
         revision: revision.0,
         history_through: floor.0.saturating_sub(1),
     };

@@ -61,7 +61,7 @@ impl LedgerPart {
             return Ok(None);
         }
         header.history_first_revision = header.revision + 1;
-        let mut writing = FrameWriter::new(true);
+        let mut writing = FrameWriter::default();
         writing.frame(Kind::Header, &header.encode_to_vec());
         while reading.position() < self.ledger_end() {
             writing.frame(Kind::Ledger, &reading.next_frame()?.payload);

@@ -28,7 +28,6 @@ pub(super) async fn save(
         with_facts,
         member,
         history: backend.reads.history().clone(),
-        is_compact: false,
     });
     // Send the result of the invariant check as part of the stream, so that the reply starts before
     // a large ledger has been checked.
