@@ -30,7 +30,7 @@ use berthd_allocator::cloud::ORPHAN_AFTER_MS;
 use berthd_allocator::sessions::Times;
 use berthd_facts::STALE_AFTER_MS;
 use berthd_replica::history::Retention;
-use berthd_replica::versions::Hold;
+use berthd_replica::versions::{Hold, LOWEST_SERVED};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -397,7 +397,8 @@ fn facts_stale_after_ms(options: &Options) -> Result<u64, Error> {
 fn hold(options: &Options) -> Result<Hold, Error> {
     let key = "hold_cluster_version";
     let at = options.hold_cluster_version;
-    let at = at.map(|at| positive(key, Some(at.into()), 1).map(|_| ClusterVersion(at)));
+    let at = at
+        .map(|at| positive(key, Some(at.into()), 1).map(|_| ClusterVersion(at).max(LOWEST_SERVED)));
     let off_s = options
         .cluster_version_hold_off_s
         .unwrap_or(options::CLUSTER_VERSION_HOLD_OFF_S);

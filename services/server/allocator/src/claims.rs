@@ -18,7 +18,6 @@ use crate::term::LedgerView;
 use berth_domain::command::{Command, FactsVersion};
 use berth_domain::id::{ClaimId, ClusterName};
 use berth_domain::row::Claim;
-use berth_domain::version::V8;
 use berthd_facts::Facts;
 use expiry::Expiry;
 use std::sync::Arc;
@@ -79,15 +78,13 @@ impl Sweep {
         self.vacant_after = cursor_after(&vacant);
         vacant.retain(|claim| claim.release_at_ms().is_none_or(|at_ms| at_ms > soon_ms));
         due.extend(self.expiry.due(&vacant, inputs));
-        if inputs.view.version() >= V8 {
-            let bound = inputs.view.bound_claims(self.bound_after, CLAIMS_PER_STEP);
-            self.bound_after = cursor_after(&bound);
-            due.extend(
-                bound
-                    .iter()
-                    .filter_map(|claim| notes::from_facts(claim, inputs)),
-            );
-        }
+        let bound = inputs.view.bound_claims(self.bound_after, CLAIMS_PER_STEP);
+        self.bound_after = cursor_after(&bound);
+        due.extend(
+            bound
+                .iter()
+                .filter_map(|claim| notes::from_facts(claim, inputs)),
+        );
         due
     }
 

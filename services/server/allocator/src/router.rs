@@ -3,7 +3,8 @@
 //!
 //! Each process has one router, which lives across leader terms. When this server becomes the
 //! leader and has applied an entry of its new term, the router starts the other actors. It stops
-//! them when the term ends.
+//! them when the term ends. If the ledger is new or below [`LOWEST_SERVED`], the router first raises
+//! its cluster version, so the actors never see an older ledger.
 //!
 //! All raft events pass through the router. This ensures that an actor always receives a ledger
 //! change before the result of the proposal that caused it.
@@ -44,17 +45,18 @@ use berth_domain::command::Command;
 use berth_domain::id::{NodeId, Revision, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::VSwitch;
-use berth_domain::version::{ClusterVersion, V1};
+use berth_domain::version::ClusterVersion;
 use berth_raft::driver::event::Event;
 use berth_raft::status::Role;
 use berthd_facts::Facts;
 use berthd_replica::failure::Failure;
 use berthd_replica::journal::{
-    Begin, EntryOutcome, EntryOutcomes, Journal, LeadershipLost, LedgerClock, Propose, StepDetector,
+    Begin, EntryOutcome, EntryOutcomes, Journal, LeadershipLost, LedgerClock, Propose,
+    StepDetector, VersionRaised,
 };
 use berthd_replica::machine::Effect;
 use berthd_replica::request::Request;
-use berthd_replica::versions;
+use berthd_replica::versions::{self, LOWEST_SERVED};
 use housekeeping::Housekeeping;
 use start::{AllocationSearch, TermSnapshot};
 use std::cell::Cell;
@@ -64,8 +66,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
-/// The delay before the ledger snapshot is requested again, if the raft thread was too busy to
-/// provide it.
+/// The delay before the ledger snapshot is requested again: after the raft thread was too busy to
+/// provide it, or after an attempt to raise the cluster version.
 const LOAD_AGAIN_AFTER_MS: u64 = 10;
 /// How long an administrator's request to create a claim waits for a free address.
 const CLAIM_DEADLINE_MS: u64 = 10_000;
@@ -99,8 +101,8 @@ enum Stage {
     Starting {
         number: u64,
         kept: Vec<Effect>,
-        /// The term's existing clock, if the term continues and only its actors are being
-        /// restarted.
+        /// The term's existing clock, if the term has already begun. That is so after the cluster
+        /// version was raised, and when the actors are restarted.
         clock: Option<LedgerClock>,
     },
     TermActors(TermActors),
@@ -141,7 +143,7 @@ impl Router {
             ledger,
             role: Role::default(),
             announced,
-            first_version: V1,
+            first_version: LOWEST_SERVED,
             provision: None,
             instance_types: InstanceTypes::default(),
             mailboxes: Mailboxes::default(),
@@ -218,6 +220,14 @@ impl Router {
         self.ledger.read_frozen(reply, TermSnapshot::of);
     }
 
+    fn ask_for_start_later(&self, number: u64, context: &mut Context<Self>) {
+        context.run_later(LOAD_AGAIN_AFTER_MS, move |router, context| {
+            if matches!(&router.stage, Stage::Starting { number: now, .. } if *now == number) {
+                router.ask_for_start(number, context);
+            }
+        });
+    }
+
     fn begin_term(&mut self, start: TermSnapshot, context: &mut Context<Self>) {
         let Stage::Starting {
             number,
@@ -241,12 +251,27 @@ impl Router {
             clock
         });
         let seen = start.view.revision();
-        let is_new = seen == Revision::default() && start.view.version() < self.first_version;
-        if is_new {
+        let (needed, reason) = if seen == Revision::default() {
+            (self.first_version, "the cluster is new")
+        } else {
+            (
+                LOWEST_SERVED,
+                "this release serves no lower cluster version",
+            )
+        };
+        if start.view.version() < needed {
             let address = context.address();
             let then = move || address.deliver(FirstVersionSettled { number });
-            versions::propose_initial_version(self.first_version, &self.journal, then);
+            versions::propose_initial_version(needed, reason, &self.journal, then);
+            self.stage = Stage::Starting {
+                number,
+                kept: Vec::new(),
+                clock: Some(clock),
+            };
+            return;
         }
+        // No actor was running to tell the journal about a raise during the start.
+        self.journal.deliver(VersionRaised(start.view.version()));
         let rows: Vec<Arc<VSwitch>> = start.view.vswitches().cloned().collect();
         let term = Rc::new(Term {
             number,
@@ -274,7 +299,6 @@ impl Router {
             cloud: None,
             mailboxes: self.mailboxes,
             housekeeping: Housekeeping::new(start.next_due_ms),
-            awaits_first_version: is_new,
         };
         for row in rows {
             leading.start_vswitch(row, &self.spawner);
@@ -305,8 +329,7 @@ impl Router {
     }
 
     fn announce(&self) {
-        let serves =
-            matches!(&self.stage, Stage::TermActors(leading) if !leading.awaits_first_version);
+        let serves = matches!(self.stage, Stage::TermActors(_));
         let role = Role {
             ready: self.role.ready && serves,
             ..self.role
@@ -536,13 +559,9 @@ impl Handler<Turn> for Router {
 }
 
 impl Handler<FirstVersionSettled> for Router {
-    fn handle(&mut self, settled: FirstVersionSettled, _: &mut Context<Self>) {
-        if let Some(leading) = self.leading()
-            && leading.term.number == settled.number
-        {
-            leading.awaits_first_version = false;
-            self.announce();
-        }
+    fn handle(&mut self, settled: FirstVersionSettled, context: &mut Context<Self>) {
+        // If the raise has failed, the next snapshot shows the old version, and it is proposed again.
+        self.ask_for_start_later(settled.number, context);
     }
 }
 
@@ -555,12 +574,7 @@ impl Handler<Started> for Router {
                 tracing::debug!(took_ms, "the actors' views were drawn");
             }
             (Stage::Starting { number, .. }, Err(Unanswered)) if *number == started.number => {
-                let number = started.number;
-                context.run_later(LOAD_AGAIN_AFTER_MS, move |router, context| {
-                    if matches!(&router.stage, Stage::Starting { number: now, .. } if *now == number) {
-                        router.ask_for_start(number, context);
-                    }
-                });
+                self.ask_for_start_later(started.number, context);
             }
             _ => {}
         }

@@ -47,7 +47,7 @@ pub(crate) fn decode_chunk(bytes: &[u8]) -> Result<Vec<Record>, Error> {
 }
 
 /// Compresses a chunk of records, typically to a third of its size. Returns it unchanged if that
-/// saves nothing. Programs that do not support cluster version 5 cannot read compressed chunks.
+/// saves nothing.
 pub(crate) fn compress_chunk(chunk: Vec<u8>) -> Vec<u8> {
     let compressed = [&[COMPRESSED_TAG][..], &lz4_flex::block::compress(&chunk)].concat();
     if compressed.len() < chunk.len() && chunk.len() <= CHUNK_BYTES_MAX {

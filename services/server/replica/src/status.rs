@@ -185,8 +185,7 @@ fn ledger(reason: &Refusal, refusal: &mut v1::Refusal) -> RefusalCode {
         Refusal::NodeFull { .. } | Refusal::NoEniSlot { .. } | Refusal::EniFull { .. } => {
             RefusalCode::NodeFull
         }
-        // Reuse existing codes for the next two refusals, so that CNI plugins from earlier releases
-        // understand them.
+        // The next two refusals have no codes of their own in the API.
         Refusal::QuotaExceeded { .. } => RefusalCode::Exhausted,
         Refusal::NamespaceNotAllowed { .. } => {
             refusal.field = "vswitch".into();

@@ -9,18 +9,25 @@ mod backup_gate;
 
 pub use backup_gate::BackupGate;
 
-use crate::journal::{Journal, Propose};
+use crate::journal::{Committed, Journal, Propose};
 use crate::request::proposal;
-use berth_actors::{Address, Reply};
+use berth_actors::{Address, Reply, Unanswered};
 use berth_domain::command::{Command, Proposal, SetClusterVersion};
 use berth_domain::id::{MemberId, NodeName, Principal, Reason};
-use berth_domain::version::{ClusterVersion, V1, VersionRange, supported_versions};
+use berth_domain::version::{ClusterVersion, V1, V12, VersionRange, supported_versions};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tracing::{Span, info};
+
+/// The lowest cluster version at which this release serves, which is that of release 0.9.0.
+///
+/// The ledger still applies entries of every earlier version. But a leader raises such a ledger to
+/// this version before it does anything else, so no other code has to know the earlier rules.
+pub const LOWEST_SERVED: ClusterVersion = V12;
 
 /// The cluster version and the versions that the members support, as known to this process. Clones
 /// share the same state.
@@ -46,17 +53,23 @@ struct Shared {
     backup_gate: BackupGate,
 }
 
-/// The error for a member whose program does not support the current cluster version.
+/// The reason why a member's program cannot take part in this cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "its berthd supports cluster version {supported}, but the cluster is at {current} and cannot be downgraded; run the same release as the \
-     other servers (see `berthctl version show`)"
-)]
-pub struct CannotApply {
-    /// The range of cluster versions that the member's program supports.
-    pub supported: VersionRange,
-    /// The current cluster version.
-    pub current: ClusterVersion,
+pub enum CannotApply {
+    /// The program does not support [`LOWEST_SERVED`].
+    #[error(
+        "its berthd is older than 0.9.0, which this release cannot work with; upgrade to 0.9.0 first, then to this release"
+    )]
+    TooOld,
+    /// The program does not support the current cluster version.
+    #[error(
+        "its berthd supports cluster version {supported}, but the cluster is at {current} and cannot be downgraded; run the same release \
+         as the other servers (see `berthctl version show`)"
+    )]
+    Unsupported {
+        supported: VersionRange,
+        current: ClusterVersion,
+    },
 }
 
 /// The administrator's settings for when and how far the cluster version may be raised.
@@ -143,15 +156,11 @@ pub enum Wait {
     },
 }
 
-/// Converts a version range from a peer's message. The first release sent no range, which arrives
-/// as (0, 0).
+/// Converts a version range from a peer's message.
 pub fn range(lowest: u32, highest: u32) -> VersionRange {
-    match (lowest, highest) {
-        (0, 0) => VersionRange::UNSTATED,
-        (lowest, highest) => VersionRange {
-            lowest: ClusterVersion(lowest),
-            highest: ClusterVersion(highest),
-        },
+    VersionRange {
+        lowest: ClusterVersion(lowest),
+        highest: ClusterVersion(highest),
     }
 }
 
@@ -162,7 +171,7 @@ impl Hold {
     /// unless the administrator has set a lower limit.
     pub fn first(&self) -> ClusterVersion {
         let at = self.at.unwrap_or(supported_versions().highest);
-        at.clamp(supported_versions().lowest, supported_versions().highest)
+        at.clamp(LOWEST_SERVED, supported_versions().highest)
     }
 }
 
@@ -192,15 +201,17 @@ impl Versions {
         self.shared.current.store(version.0, Ordering::Release);
     }
 
-    /// Records the versions that a member supports. Returns an error if they do not include the
-    /// current cluster version.
+    /// Records the versions that a member supports. Returns an error if the member is too old for
+    /// this release, or does not support the current cluster version.
     pub fn admit(&self, member: MemberId, supported: VersionRange) -> Result<(), CannotApply> {
         self.member_ranges().insert(member, supported);
         let current = self.current();
-        if supported.contains(current) {
+        if supported.highest < LOWEST_SERVED {
+            Err(CannotApply::TooOld)
+        } else if supported.contains(current) {
             Ok(())
         } else {
-            Err(CannotApply { supported, current })
+            Err(CannotApply::Unsupported { supported, current })
         }
     }
 
@@ -327,34 +338,29 @@ pub struct MemberView {
     pub is_active: bool,
 }
 
-/// Proposes a new cluster's first command, which sets its cluster version. Calls `then` when that
-/// has succeeded or failed.
+/// Proposes the cluster version that a leader needs before it can serve. Calls `then` when that has
+/// succeeded or failed.
 ///
-/// Unlike an upgrade, this does not wait for the other members, because a new cluster has nothing
-/// to roll back to. If a member's program is too old for this version, that member stops before
-/// applying the entry, and reports why.
+/// Unlike an upgrade, this does not wait for the other members. A new cluster has nothing to roll
+/// back to, and every admitted member supports [`LOWEST_SERVED`]. If a member's program is too old
+/// for a new cluster's version, that member stops before applying the entry, and reports why.
 pub fn propose_initial_version(
-    at: ClusterVersion,
+    to: ClusterVersion,
+    reason: &'static str,
     journal: &Address<Journal>,
     then: impl FnOnce() + Send + 'static,
 ) {
+    let postponed = |cause: &dyn Display| info!(%cause, "cannot set the cluster version yet; the leader will try again");
     journal.deliver(Propose {
-        proposal: raise(at, "the cluster is new"),
+        proposal: raise(to, reason),
         span: Span::none(),
         until_ms: None,
-        reply: Reply::call(move |answer| {
-            match answer {
-                Ok(Ok(_)) => info!(version = %at, "initialised a new cluster"),
-                // A failure is only logged, because the next leader that finds an empty ledger
-                // tries again.
-                Ok(Err(reason)) => info!(
-                    %reason,
-                    "cannot set the new cluster's version yet; the next leader will try again"
-                ),
-                Err(reason) => info!(
-                    %reason,
-                    "cannot set the new cluster's version yet; the next leader will try again"
-                ),
+        reply: Reply::call(move |answer: Result<Committed, Unanswered>| {
+            match answer.map(|committed| committed.map(|answer| answer.result)) {
+                Ok(Ok(Ok(_))) => info!(version = %to, reason, "set the cluster version"),
+                Ok(Ok(Err(refusal))) => postponed(&refusal),
+                Ok(Err(failure)) => postponed(&failure),
+                Err(unanswered) => postponed(&unanswered),
             }
             then();
         }),

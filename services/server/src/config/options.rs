@@ -113,8 +113,8 @@ pub struct Options {
     /// to 20 [default: 50]
     #[arg(long, env = "BERTH_TICK_MS")]
     pub tick_ms: Option<u64>,
-    /// Do not raise the cluster version above this automatically, so that a rollback stays possible
-    /// [default: no limit]
+    /// Do not raise the cluster version above this automatically, so that a rollback stays
+    /// possible. A value below 12 means 12 [default: no limit]
     #[arg(long, env = "BERTH_HOLD_CLUSTER_VERSION")]
     pub hold_cluster_version: Option<u32>,
     /// Seconds to wait before raising the cluster version, once all servers support the next one

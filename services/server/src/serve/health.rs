@@ -8,7 +8,9 @@
 //! * `berth.leader`: serving if this replica is the leader and is ready. It is for load balancers
 //!   that should send only to the leader.
 
+use berth_domain::version::ClusterVersion;
 use berth_raft::status::Role;
+use berthd_replica::versions::LOWEST_SERVED;
 use std::future::Future;
 use tokio::sync::watch;
 use tonic_health::ServingStatus;
@@ -53,14 +55,24 @@ pub fn reaches_a_leader(role: &Role) -> bool {
     }
 }
 
-/// Returns the reason why `/readyz` must fail, or `None` if the server is ready.
-pub fn why_not_ready(role: &Role, is_disk_stuck: bool) -> Option<&'static str> {
+/// Returns the reason why `/readyz` must fail, or `None` if the server is ready. `applied` is the
+/// cluster version of this server's ledger.
+pub fn why_not_ready(
+    role: &Role,
+    applied: ClusterVersion,
+    is_disk_stuck: bool,
+) -> Option<&'static str> {
     if is_disk_stuck {
         Some("this server cannot write to its data directory; check its disk\n")
-    } else if reaches_a_leader(role) {
-        None
-    } else {
+    } else if !reaches_a_leader(role) {
         Some("this server cannot reach a leader\n")
+    } else if applied < LOWEST_SERVED {
+        Some(
+            "this server has not applied cluster version 12 yet; wait until it has caught up, or if a server of 0.9.0 leads at a lower \
+             version, run `berthctl version raise --to 12`\n",
+        )
+    } else {
+        None
     }
 }
 
@@ -72,5 +84,23 @@ async fn set_statuses(reporter: &HealthReporter, services: &[&str], serving: boo
     };
     for service in services {
         reporter.set_service_status(service, status).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a follower is not ready while its ledger is below cluster version 12. The control:
+    /// at 12 it is ready.
+    #[test]
+    fn a_follower_is_ready_from_version_12() {
+        let follower = Role {
+            leader: Some(2),
+            ..Role::default()
+        };
+        let reason = why_not_ready(&follower, ClusterVersion(11), false);
+        assert!(reason.is_some_and(|reason| reason.contains("version raise --to 12")));
+        assert_eq!(why_not_ready(&follower, LOWEST_SERVED, false), None);
     }
 }

@@ -378,10 +378,15 @@ impl Running {
         let role = self.engine.role();
         let write_probe = self.write_probe.clone();
         let stuck_disks = self.engine.backend().stuck_disks;
+        let versions = self.engine.backend().reads.versions().clone();
         let member = self.local_member.member;
         let scrapes = metrics::router(metrics, gauges, self.engine.backend(), move || {
             write_probe.start();
-            health::why_not_ready(&role.borrow(), stuck_disks.of(member).is_some())
+            health::why_not_ready(
+                &role.borrow(),
+                versions.current(),
+                stuck_disks.of(member).is_some(),
+            )
         });
         let console = berth_console::router(Arc::new(move |request| gateway.session(request)));
         let scrapes = scrapes.merge(self.queries.wrap_console(console));

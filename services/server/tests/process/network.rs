@@ -166,11 +166,11 @@ async fn a_snapshot_then_changes() {
     assert_eq!(end(&mut stream).await, RefusalCode::Unavailable);
 }
 
-/// Promise: a renewal's endpoint is stored once and streamed; an unusable one is a warning, and one that comes too early is dropped.
+/// Promise: a renewal's endpoint is stored once and streamed; an unusable one is a warning.
 #[tokio::test]
 async fn a_renewal_brings_the_endpoint() {
     let folder = directory();
-    let berthd = Berthd::dev(folder.path(), &["--hold-cluster-version", "5"]);
+    let berthd = Berthd::dev(folder.path(), &[]);
     let client = client(&[&berthd]);
     furnish(&client).await;
     let renewal = agent(&client, "worker-1").await;
@@ -190,12 +190,6 @@ async fn a_renewal_brings_the_endpoint() {
         };
         client.renew_session(renewal).await.expect("renewed")
     };
-    assert!(renew(endpoint("192.0.2.9")).await.warnings.is_empty());
-    let raise = v1::SetClusterVersionRequest {
-        to: 6,
-        ..Default::default()
-    };
-    client.set_cluster_version(raise).await.expect("raised");
     let mut stream = watch(&client, None).await;
     assert_eq!(synced(&mut stream).await.nodes[0].endpoint, None);
 

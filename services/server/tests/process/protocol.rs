@@ -81,8 +81,8 @@ async fn each_caller_gets_its_form_of_a_refusal() {
             berth_client::details::refusal(&status).as_ref(),
             Some(&standard)
         );
-        // The client of d0d06ab, that of 14a9aa53, and the replicas of both.
-        for agent in ["berth/0.1.0 tonic/0.14.9", "berth/0.1.0", "tonic/0.14.9"] {
+        // Berth's own clients, and any other client that is built on tonic.
+        for agent in ["berth/0.9.0 tonic/0.14.9", "berth/0.9.0", "tonic/0.14.9"] {
             assert_eq!(refusal(&refused(("user-agent", agent)).await), standard);
         }
     }

@@ -25,7 +25,7 @@ fn kubelet(name: &str, ready: bool) -> Report {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_version_waits_for_the_agents_of_ready_nodes() {
     let folder = directory();
-    let berthd = Berthd::dev(folder.path(), &["--hold-cluster-version", "7"]);
+    let berthd = Berthd::dev(folder.path(), &["--hold-cluster-version", "12"]);
     let before = client(&[&berthd]);
     before
         .create_vswitch(vswitch("pods", "10.0.3.0/24"))
@@ -78,6 +78,26 @@ async fn a_new_cluster_has_the_newest_version() {
         status.expect("a status").cluster_version,
         supported_versions().highest.0
     );
+}
+
+/// Promise: a limit below cluster version 12 means 12.
+#[tokio::test]
+async fn a_lower_limit_holds_the_version_at_12() {
+    let folder = directory();
+    let berthd = Berthd::dev(
+        folder.path(),
+        &["--hold-cluster-version", "7", HOLD_OFF, "0"],
+    );
+    let client = client(&[&berthd]);
+    eventually("the option holds the version", async || {
+        let status = client.cluster_status(Default::default()).await;
+        let status = status.expect("a status");
+        assert_eq!(status.cluster_version, 12);
+        status
+            .version_waits_for
+            .contains("keeps the cluster version at 12")
+    })
+    .await;
 }
 
 /// Promise: releases are compared as numbers, and a caller that names none is old.

@@ -8,7 +8,6 @@ use berth_cloud_sim::eni::Eni;
 use berth_domain::Ledger;
 use berth_domain::id::{EniId, JobId};
 use berth_domain::row::AddressState;
-use berth_domain::version::V9;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -73,7 +72,7 @@ impl Cloud {
     /// E8: once the troubles are over, each claim's address is on one of our ENIs.
     pub fn holds_claims(&self, ledger: &Ledger) -> Result<(), Violation> {
         let held: BTreeSet<IpAddr> = self.truth().into_values().flat_map(addresses).collect();
-        let mut claims = ledger.claims().filter(|_| ledger.version() >= V9);
+        let mut claims = ledger.claims();
         match claims.find(|claim| claim.addresses.iter().any(|at| !held.contains(at))) {
             None => Ok(()),
             Some(claim) => {

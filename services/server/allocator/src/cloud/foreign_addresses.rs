@@ -84,7 +84,7 @@ mod tests {
     use super::*;
     use berth_domain::command::{Header, SetClusterVersion};
     use berth_domain::id::ClusterId;
-    use berth_domain::version::V3;
+    use berth_domain::version::V12;
     use berthd_replica::samples::{create_vswitch, ip, proposal};
 
     const HEADER: Header = Header {
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn addresses_are_others_as_long_as_they_are_shown() {
         let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
-        let risen = proposal(Command::SetClusterVersion(SetClusterVersion { to: V3 }));
+        let risen = proposal(Command::SetClusterVersion(SetClusterVersion { to: V12 }));
         let made = create_vswitch("pods", "10.0.0.0/24", 0);
         ledger.apply(&HEADER, vec![risen, made]);
         let vswitch = ledger.vswitches().next().expect("made").id;

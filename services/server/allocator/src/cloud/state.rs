@@ -451,14 +451,10 @@ impl CloudState {
         self.queued.insert(ticket, request);
     }
 
-    /// Proposes a command that records an observation about the cloud in the ledger. Does nothing
-    /// if the cluster version is too old for that command. If the proposal is lost, the next audit
-    /// repeats it.
+    /// Proposes a command that records an observation about the cloud in the ledger. If the proposal
+    /// is lost, the next audit repeats it.
     fn propose_note(&self, note: NoteCloud, out: &mut Vec<Effect>) {
-        let command = Command::NoteCloud(note);
-        if command.min_version() <= self.cluster_row.version {
-            out.push(Effect::propose(command, JobId(0)));
-        }
+        out.push(Effect::propose(Command::NoteCloud(note), JobId(0)));
     }
 
     fn moment(&self, now_ms: u64) -> Moment {

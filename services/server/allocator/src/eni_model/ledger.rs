@@ -6,8 +6,6 @@ use crate::term::{CloudLimits, LedgerView};
 use berth_domain::Ledger;
 use berth_domain::id::{SecurityGroup, VSwitchId};
 use berth_domain::row::{AddressState, Eni, EniState, Node, VSwitch};
-use berth_domain::version::ClusterVersion;
-use berth_domain::version::V9;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -36,7 +34,7 @@ impl NodeEnis {
             enis: enis.collect(),
             free: refused.map(|id| (id, 0)).collect(),
             can_create: !is_cut_off && !limits.enis.contains_key(&node.id),
-            can_park: ledger.version() >= V9 && !limits.is_parking_refused,
+            can_park: !limits.is_parking_refused,
             refused_classes: limits.classes.keys().cloned().collect(),
             bad_groups: limits.groups.keys().cloned().collect(),
             spec,
@@ -118,10 +116,6 @@ impl Settings for Ledger {
         self.pod_networkings()
             .any(|rule| rule.spec.vswitches.contains(&id))
     }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        self.version()
-    }
 }
 
 impl Settings for LedgerView {
@@ -136,9 +130,5 @@ impl Settings for LedgerView {
     fn is_in_a_rule(&self, id: VSwitchId) -> bool {
         self.pod_networkings()
             .any(|rule| rule.spec.vswitches.contains(&id))
-    }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        self.version()
     }
 }

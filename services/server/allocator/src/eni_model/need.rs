@@ -6,11 +6,7 @@ use berth_domain::capacity::NodeMode;
 use berth_domain::id::{ClaimName, SecurityGroup, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, Eni, EniKind, EniType, PodNetworking, VSwitch, VSwitchChoice};
-use berth_domain::version::{ClusterVersion, V8};
 use std::sync::Arc;
-
-const UPGRADE: &str =
-    "needs cluster version 8; finish the upgrade of the servers (see `berthctl version show`)";
 
 /// Read access to the cluster's vSwitches, pools and PodNetworking rules. Both the ledger and the
 /// leader's view of it implement this.
@@ -18,7 +14,6 @@ pub trait Settings {
     fn vswitch_row(&self, id: VSwitchId) -> Option<&Arc<VSwitch>>;
     fn is_in_a_pool(&self, id: VSwitchId) -> bool;
     fn is_in_a_rule(&self, id: VSwitchId) -> bool;
-    fn cluster_version(&self) -> ClusterVersion;
 }
 
 /// The settings that apply to one interface of a pod, independent of its node. The default value
@@ -160,12 +155,6 @@ impl NodeSpec {
         let groups = pod.groups();
         let has_own_groups = !groups.is_empty() && groups != self.pool_groups;
         let is_member = self.is_member(pod, has_own_groups)?;
-        if has_own_groups && !is_member && settings.cluster_version() < V8 {
-            return Err(pod.refuse_groups(&format!(
-                "on node {} an ENI with other groups than its pool's {UPGRADE}",
-                self.name
-            )));
-        }
         let rule = pod.rule.filter(|rule| !rule.spec.vswitches.is_empty());
         let for_trunk = is_member.then(|| self.vswitches(&Requirements::default(), settings));
         Ok(Need {
@@ -304,8 +293,6 @@ impl NodeSpec {
             format!(
                 "it is not in pool {pool}; add it there or to the pod's PodNetworking, or schedule the pod in a pool that has it"
             )
-        } else if settings.cluster_version() < V8 {
-            format!("a vSwitch outside pool {pool} {UPGRADE}")
         } else if vswitch.ipv6.is_some() && !self.supports_ipv6 {
             "it is dual-stack, and the node's instance type has too few IPv6 addresses per ENI; use another type".to_owned()
         } else {

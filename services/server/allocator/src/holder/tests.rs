@@ -11,7 +11,7 @@ use berth_domain::command::{
 };
 use berth_domain::id::*;
 use berth_domain::row::{Announce, NodeEndpoint, Outside, Policy, TunnelledNetwork};
-use berth_domain::version::V9;
+use berth_domain::version::V12;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{BesideFact, ClusterNetworkFact, WorkloadFact};
 use berth_proto::v1::{FactsBegin, FactsReport, FactsSynced, NodeFact, PodAddresses, PodFact};
@@ -128,7 +128,7 @@ impl Scene {
         let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
         apply(
             &mut ledger,
-            Command::SetClusterVersion(SetClusterVersion { to: V9 }),
+            Command::SetClusterVersion(SetClusterVersion { to: V12 }),
         );
         let mut create = create_vswitch("a", "10.0.0.0/24", 0).command;
         if let Command::CreateVSwitch(create) = &mut create {

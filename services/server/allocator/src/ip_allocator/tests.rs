@@ -53,6 +53,7 @@ impl World {
             create_vswitch("a", cidr, 1_000),
             register_node("one", 0),
             register_node("other", 0),
+            berthd_replica::versions::raise(berth_domain::version::V12, ""),
         ];
         let applied = ledger.apply(&header(0), commands);
         assert!(
@@ -640,8 +641,7 @@ fn stale_peers_come_after_warm_addresses() {
     assert_eq!(sets(world.ask(ONE, 6, Purpose::Later, 5_000)), stale[1..]);
 }
 
-/// Promise: an aged ledger shrinks to a thousand resting addresses, and those freed last stay. The control: before cluster version 11 it
-/// keeps its rows, and new pods reuse them.
+/// Promise: an aged ledger shrinks to a thousand resting addresses, and those freed last stay.
 #[test]
 fn an_aged_ledger_shrinks() {
     let mut world = World::unloaded_with("10.0.0.0/16");
@@ -662,11 +662,8 @@ fn an_aged_ledger_shrinks() {
         let has_row = |number: &u32| world.ledger.address_state(address(*number)).is_some();
         Vec::from_iter((1..=1_200).filter(has_row))
     };
-    assert_eq!(wait(&mut world).len(), 1_200);
     let reused = world.ask(ONE, 1, Purpose::Pods, 90_000);
     assert_eq!(sets(reused), [address(1)]);
-    let to = berth_domain::version::V11;
-    world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
     let kept = Vec::from_iter([1].into_iter().chain(201..=1_200));
     assert_eq!(wait(&mut world), kept);
 }

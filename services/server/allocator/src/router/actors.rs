@@ -30,10 +30,6 @@ pub(super) struct TermActors {
     pub cloud: Option<Address<CloudActor>>,
     pub mailboxes: Mailboxes,
     pub housekeeping: Housekeeping,
-    /// True while the first leader of a new cluster is waiting for the initial cluster version to
-    /// be committed. The leader is not ready until then. It would reject any command that needs a
-    /// newer cluster version.
-    pub awaits_first_version: bool,
 }
 
 /// The mailbox capacities of a term's actors. Requests beyond these are rejected as busy.

@@ -5,7 +5,6 @@ use super::Router;
 use crate::term::{CloudLimits, Flaw, Scope};
 use berth_actors::{Context, Handler, Reply};
 use berth_domain::id::NodeId;
-use berth_domain::version::V7;
 use std::collections::BTreeMap;
 
 /// After a cloud error, Berth pauses before it retries. The scheduler keeps avoiding the affected
@@ -37,10 +36,7 @@ impl Handler<GetCloudLimits> for Router {
         };
         let vswitches = view.vswitches().map(|row| row.id);
         let flawed = &errors.drift.enis;
-        let outdated = errors
-            .outdated
-            .keys()
-            .filter(|_| view.cluster_row().version >= V7);
+        let outdated = errors.outdated.keys();
         let moved = flawed.keys().filter(|eni| flawed[*eni] == Flaw::Moved);
         reply.answer(CloudLimits {
             closed: flawed.keys().chain(outdated).copied().collect(),

@@ -15,7 +15,6 @@ use crate::term::Holder;
 use berth_domain::command::{Command, FenceChange, Release, SetFence};
 use berth_domain::id::ClaimName;
 use berth_domain::row::{Allocation, ClaimState, FencedBind, Node};
-use berth_domain::version::V9;
 
 impl TermActors {
     /// Releases the addresses of pods that have been proven to be gone for long enough.
@@ -137,7 +136,7 @@ impl TermActors {
             .and_then(|node| node.fences.find(row.generation));
         let is_needed = by_overlay
             || known.is_none() && row.claim.is_some() && view.session(row.node).is_some();
-        if is_needed && view.version() >= V9 {
+        if is_needed {
             let change = FenceChange::Add {
                 key: (*row.key).clone(),
                 generation: row.generation,

@@ -19,7 +19,6 @@ use berth_domain::Ledger;
 use berth_domain::command::NoteOwners;
 use berth_domain::id::{ClusterName, Generation, NodeId};
 use berth_domain::row::{AddressState, Allocation, Change, Fencing, Node, Session};
-use berth_domain::version::V9;
 use berthd_facts::{Facts, Kubelet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -204,11 +203,9 @@ impl Evidence {
             }
             let held: Vec<&Arc<Allocation>> = ledger.node_allocations(node.id).collect();
             rows += held.len();
-            if ledger.version() >= V9 {
-                let room = NOTES_PER_SCAN - seen.late_owners.len();
-                let notes = held.iter().filter_map(|row| late_note(row, &self.facts));
-                seen.late_owners.extend(notes.take(room));
-            }
+            let room = NOTES_PER_SCAN - seen.late_owners.len();
+            let notes = held.iter().filter_map(|row| late_note(row, &self.facts));
+            seen.late_owners.extend(notes.take(room));
             if ledger.open_session(node.id).is_none()
                 && let Some(newest) = held.iter().max_by_key(|row| row.generation)
             {

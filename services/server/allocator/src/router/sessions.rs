@@ -15,7 +15,6 @@ use berth_domain::id::{
 };
 use berth_domain::outcome::Answer;
 use berth_domain::row::{ClaimState, Node, NodeEndpoint};
-use berth_domain::version::V6;
 use berthd_replica::journal::{Committed, Propose};
 use berthd_replica::request::proposal;
 use std::sync::Arc;
@@ -157,8 +156,7 @@ impl TermActors {
             tracing::info!(node = %name, stays = !node.joined, "the node's machine is gone; releasing its warm addresses");
             // If the node stays registered, keep its certificate valid, because someone may have
             // issued that certificate manually.
-            let keeps_certificate = !node.joined && self.term.view.borrow().version() >= V6;
-            let spare = keeps_certificate
+            let spare = (!node.joined)
                 .then_some(SetNodeCertificate {
                     node: node.id,
                     certificate: None,

@@ -8,8 +8,7 @@ use berth_domain::id::SessionEpoch;
 const VERSION_BYTES_MAX: usize = 32;
 
 impl Sessions {
-    /// Records the release from a user agent such as "berth/0.7.0". The earliest releases do not
-    /// send a version.
+    /// Records the release from a user agent such as "berth/0.9.0".
     pub fn report_user_agent(&self, session: SessionEpoch, user_agent: &str) {
         let versions = &mut self.state().agent_versions;
         let product = user_agent.split(' ').next().unwrap_or_default();

@@ -132,7 +132,7 @@ struct LastSeen {
 enum Renewal {
     #[default]
     None,
-    /// The agent is from an older release, which does not save its renewals on the node.
+    /// The agent has not saved this renewal on the node.
     Unwritten,
     /// The agent saved this renewal on the node, at this time since boot.
     Written(u64),

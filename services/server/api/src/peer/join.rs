@@ -159,13 +159,9 @@ async fn ask_one(
     }
 }
 
-/// Returns true if retrying a join request cannot change this error. Older releases report a
-/// malformed name or endpoint as `InvalidArgument`, so that code is final too.
+/// Returns true if retrying a join request cannot change this error.
 pub(crate) fn is_final(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::PermissionDenied | Code::InvalidArgument
-    )
+    status.code() == Code::PermissionDenied
 }
 
 fn read(response: JoinResponse) -> Result<Answer, Error> {

@@ -3,6 +3,7 @@
 
 use super::links::{Context, QUEUE_BATCHES_MAX};
 use super::{Address, Greeting, MESSAGE_BYTES_MAX, Unreachable};
+use backon::{BackoffBuilder, ExponentialBuilder};
 use berth_proto::peer::v1::peer_client::PeerClient;
 use berth_proto::peer::v1::{ExchangeEnd, Frame};
 use bytes::Bytes;
@@ -14,9 +15,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 use tracing::{debug, warn};
 
-/// The pause before reconnecting after the first failure. It doubles with each further failure up
-/// to `BACKOFF_LONGEST`.
-const BACKOFF_FIRST: Duration = Duration::from_millis(50);
+/// The pauses before reconnecting, which double with each failure.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(BACKOFF_LONGEST)
+    .without_max_times();
 /// The longest pause before reconnecting to another replica.
 const BACKOFF_LONGEST: Duration = Duration::from_secs(1);
 /// No more messages are added to a frame once it has this size. The gRPC message limit leaves room
@@ -94,7 +97,7 @@ impl Link {
     /// Sends queued raft messages to the other replica, and reconnects after failures. Returns when
     /// the queue is closed.
     pub(super) async fn run(mut self) {
-        let mut backoff = BACKOFF_FIRST;
+        let mut pauses = BACKOFF.build();
         let mut last_logged = String::new();
         loop {
             let begun = Instant::now();
@@ -106,14 +109,14 @@ impl Link {
                 self.context.replica.report_membership_conflict();
             }
             if begun.elapsed() > BACKOFF_LONGEST {
-                backoff = BACKOFF_FIRST;
+                pauses = BACKOFF.build();
                 last_logged = String::new();
             }
             self.log_failure(&error, &mut last_logged);
-            if self.discard_for(backoff).await.is_err() {
+            let pause = pauses.next().unwrap_or(BACKOFF_LONGEST);
+            if self.discard_for(pause).await.is_err() {
                 return;
             }
-            backoff = (backoff * 2).min(BACKOFF_LONGEST);
         }
     }
 

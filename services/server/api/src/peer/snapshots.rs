@@ -135,11 +135,6 @@ impl PeerSnapshots {
             .await?
             .map_err(broken(*next_chunk))?
         {
-            // Skip chunks that were already received. An older release ignores `first_chunk` and
-            // starts from the beginning.
-            if part.number < *next_chunk {
-                continue;
-            }
             check(from.member, meta, &part, *next_chunk)?;
             sink(part.chunk).map_err(Error::Driver)?;
             *next_chunk += 1;

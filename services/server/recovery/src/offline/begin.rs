@@ -8,13 +8,13 @@ use berth_domain::command::{Command, Header, Proposal, Recover, SetClusterVersio
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName, Principal, Reason, RequestId};
 use berth_domain::row::RecoveryKind;
-use berth_domain::version::V10;
 use berth_raft::start::{BOOTSTRAP_INDEX, initialize_cluster};
 use berth_store::directory::{Directory, Found, Options};
 use berth_store::history::{HistoryWriter, Record};
 use berthd_replica::backup::copy::LoadedCopy;
 use berthd_replica::codec::{SnapshotChunks, encode_clusters};
 use berthd_replica::history::record;
+use berthd_replica::versions::LOWEST_SERVED;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -102,7 +102,7 @@ pub fn empty_ledger_like(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
         ledger_time_ms: 0,
         wall_time_ms: position.founded_wall_ms,
     };
-    let command = Command::SetClusterVersion(SetClusterVersion { to: V10 });
+    let command = Command::SetClusterVersion(SetClusterVersion { to: LOWEST_SERVED });
     let groups = ledger.apply(&header, vec![order.proposal(command)]).groups;
     Recovered { ledger, groups }
 }
@@ -152,11 +152,10 @@ fn apply_recovery(
     };
     let recover = Command::Recover(recover);
     let mut proposals = Vec::new();
-    if ledger.version() < V10 {
-        // Raise the cluster version first. The steps of a recovery need it: the nodes' reports,
-        // repairs to the ledger, and the check that precedes changes in the cloud. Raising it is
+    if ledger.version() < LOWEST_SERVED {
+        // Raise the cluster version first, so that the recovery follows today's rules. This is
         // safe, because this program is the new cluster's only member.
-        let to = V10;
+        let to = LOWEST_SERVED;
         proposals.push(order.proposal(Command::SetClusterVersion(SetClusterVersion { to })));
     }
     proposals.push(order.proposal(recover));

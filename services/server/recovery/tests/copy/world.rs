@@ -5,7 +5,7 @@ use berth_domain::Ledger;
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::Policy;
-use berth_domain::version::V10;
+use berth_domain::version::V12;
 use berthd_replica::backup::copy::encode;
 use berthd_replica::samples::{add, boot, create_vswitch, key, proposal, register_node};
 use prost::Message;
@@ -39,7 +39,7 @@ impl World {
         let mut world = Self {
             ledger: Ledger::new(ClusterId::new("first").expect("an id")),
         };
-        world.apply(Command::SetClusterVersion(SetClusterVersion { to: V10 }));
+        world.apply(Command::SetClusterVersion(SetClusterVersion { to: V12 }));
         world.apply(create_vswitch("pods", "10.0.0.0/12", 1_000).command);
         world.apply(register_node("n1", 0).command);
         world

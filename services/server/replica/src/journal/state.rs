@@ -7,11 +7,12 @@ use crate::failure::Failure;
 use crate::planted::{self, Planted};
 use crate::request::proposal;
 use crate::spans;
+use crate::versions::LOWEST_SERVED;
 use berth_actors::Reply;
 use berth_domain::command::{Command, Header, Live, Proposal};
 use berth_domain::id::Principal;
 use berth_domain::outcome::{Answer, Refusal};
-use berth_domain::version::{ClusterVersion, V11};
+use berth_domain::version::ClusterVersion;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use tracing::Span;
@@ -186,8 +187,10 @@ impl JournalState {
             return None;
         }
         let version = self.term.as_ref()?.version;
+        // No command may precede the one that raises an old ledger. A server of 0.9.0 could refuse
+        // it at the old version, while this release would apply it.
         if let Some(step) = self.steps.read(now_ms, wall_ms)
-            && version >= V11
+            && version >= LOWEST_SERVED
         {
             // Record the clock jump as the entry's first command. Events before that command's
             // revision were then dated by the old clock, and later events by the new one.

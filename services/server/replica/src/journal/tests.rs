@@ -7,7 +7,7 @@ use berth_actors::{MonotonicClock, Reply, Spawner, Waiting};
 use berth_domain::command::{Command, DeleteVSwitch};
 use berth_domain::id::{Revision, VSwitchName};
 use berth_domain::outcome::{Answer, Outcome};
-use berth_domain::version::{V1, V2};
+use berth_domain::version::{V1, V12, V13};
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::pin;
@@ -346,23 +346,19 @@ fn nothing_is_passed() {
 #[test]
 fn a_command_ahead_of_its_version_is_refused() {
     let mut state = JournalState::new(BOOT);
-    state.begin(LedgerClock::start(5_000, 100), V1);
-    let repair = || {
-        Command::Repair(berth_domain::command::Repair::FreeAddress {
-            address: "10.0.0.1".parse().expect("an address"),
-        })
-    };
-    let Some(Err(Failure::Refused(refusal))) = told(proposed(&mut state, repair())) else {
+    state.begin(LedgerClock::start(5_000, 100), V12);
+    let delete_reporter = || Command::DeleteReporter(crate::samples::key("any").cluster);
+    let Some(Err(Failure::Refused(refusal))) = told(proposed(&mut state, delete_reporter())) else {
         panic!("not refused");
     };
     assert!(
         refusal
             .to_string()
-            .contains("repair needs cluster version 2"),
+            .contains("delete-reporter needs cluster version 13"),
         "{refusal}"
     );
     assert!(state.pack(200, 2_000).is_none(), "nothing is proposed");
-    let to = V2;
+    let to = V13;
     let raise = Command::SetClusterVersion(berth_domain::command::SetClusterVersion { to });
     let raised = proposed(&mut state, raise);
     let (batch, data) = state
@@ -372,16 +368,16 @@ fn a_command_ahead_of_its_version_is_refused() {
     assert_eq!(told(raised), Some(Ok(answer(1))));
     assert_eq!(
         decode_entry(&data).expect("ours").version,
-        V2,
+        V13,
         "of the version that it sets"
     );
-    state.raise_version(V2);
-    let allowed = proposed(&mut state, repair());
+    state.raise_version(V13);
+    let allowed = proposed(&mut state, delete_reporter());
     let (_, data) = state.pack(200, 2_000).expect("now it is proposed");
-    assert_eq!(decode_entry(&data).expect("ours").version, V2);
+    assert_eq!(decode_entry(&data).expect("ours").version, V13);
     assert!(told(allowed).is_none(), "it waits for its commit");
     // A new term starts from its own ledger's version.
-    state.begin(LedgerClock::start(6_000, 300), V1);
-    let refused = told(proposed(&mut state, repair()));
+    state.begin(LedgerClock::start(6_000, 300), V12);
+    let refused = told(proposed(&mut state, delete_reporter()));
     assert!(matches!(refused, Some(Err(Failure::Refused(_)))));
 }

@@ -12,7 +12,7 @@ use berth_domain::id::{ClusterId, ClusterName};
 use berth_domain::ledger::{self, Position};
 use berth_domain::outcome::{Answer, Outcome};
 use berth_domain::row::Member;
-use berth_domain::version::{ClusterVersion, V5, V13, supported_versions};
+use berth_domain::version::{ClusterVersion, V13, supported_versions};
 use berth_raft::state_machine::{Error, StateMachine};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -155,7 +155,6 @@ impl LedgerMachine {
 
     fn publish(&self) {
         self.versions.set_current(self.ledger.version());
-        self.history.record_version(self.ledger.version());
         *self.position.lock() = self.ledger.position();
     }
 
@@ -262,11 +261,10 @@ impl StateMachine for LedgerMachine {
             if !planted::has(Planted::SnapshotBeforeHistory) {
                 image.history.await_revision(image.ledger.revision());
             }
-            let compresses = image.ledger.version() >= V5;
-            // Leave the first chunk uncompressed. An older program can then still read the cluster
-            // version from it, and report that it does not support that version.
-            let stored = move |(number, chunk)| {
-                if compresses && number > 0 {
+            // Leave the first chunk uncompressed. A program that does not know a later compression
+            // can then still read the cluster version from it, and report that it is too old.
+            let stored = |(number, chunk)| {
+                if number > 0 {
                     codec::compress_chunk(chunk)
                 } else {
                     chunk

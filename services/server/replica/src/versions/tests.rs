@@ -1,7 +1,7 @@
 //! Who can apply what, and when that is enough.
 
 use super::*;
-use berth_domain::version::V2;
+use berth_domain::version::V13;
 
 fn seen(id: u64, is_active: bool) -> MemberView {
     MemberView {
@@ -21,10 +21,10 @@ fn everybody_counts() {
         versions.highest_common_version(&members),
         Err(Wait::NotReported { member: two })
     );
-    versions.admit(two, range(0, 0)).expect("the first version");
+    versions.admit(two, range(1, 12)).expect("release 0.9.0");
     let behind = Wait::Behind {
         member: two,
-        applies: V1,
+        applies: V12,
         wanted: supported_versions().highest,
     };
     assert_eq!(versions.highest_common_version(&members), Err(behind));
@@ -46,29 +46,34 @@ fn everybody_counts() {
     );
 }
 
-/// Promise: a program that cannot apply the cluster's version is turned away, with both versions and the way out; a later
-/// one is let in. A program of the first release says nothing, and is taken for what it is.
+/// Promise: a program that cannot apply the cluster's version is turned away, with both versions
+/// and the way out. A later program is let in.
 #[test]
 fn who_cannot_apply_it_is_turned_away() {
     let versions = Versions::new();
-    versions
-        .admit(MemberId(2), range(0, 0))
-        .expect("at the first version");
-    versions.set_current(V2);
-    let refused = versions
-        .admit(MemberId(2), range(0, 0))
-        .expect_err("too old");
-    let text = refused.to_string();
+    let admit = |lowest, highest| versions.admit(MemberId(2), range(lowest, highest));
+    versions.set_current(V13);
+    let text = admit(1, 12).expect_err("too old").to_string();
     assert!(
-        text.contains("supports cluster version 1, but the cluster is at 2"),
+        text.contains("supports cluster version 1 to 12, but the cluster is at 13"),
         "{text}"
     );
     assert!(text.contains("run the same release as the other servers"));
-    versions.admit(MemberId(2), range(1, 2)).expect("it can");
-    versions.admit(MemberId(2), range(2, 9)).expect("it can");
-    let newer = versions.admit(MemberId(2), range(3, 9));
-    assert!(
-        newer.is_err(),
-        "it does not read this cluster's log any more"
-    );
+    admit(1, 13).expect("it can");
+    admit(13, 19).expect("it can");
+    admit(14, 19).expect_err("it does not read this cluster's log any more");
+}
+
+/// Promise: a server before 0.9.0 is refused with the upgrade step, even if it could apply the
+/// ledger's version. The control: 0.9.0 is admitted.
+#[test]
+fn a_server_before_0_9_0_is_told_the_upgrade_step() {
+    let versions = Versions::new();
+    // Release 0.1.0 sends no range, which arrives as zeros.
+    for old in [range(0, 0), range(1, 11)] {
+        let refused = versions.admit(MemberId(2), old).expect_err("too old");
+        let step = "upgrade to 0.9.0 first, then to this release";
+        assert!(refused.to_string().contains(step), "{refused}");
+    }
+    versions.admit(MemberId(2), range(1, 12)).expect("0.9.0");
 }

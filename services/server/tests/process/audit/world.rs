@@ -6,7 +6,7 @@ use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::invariant;
 use berth_domain::row::{Announce, Outside};
-use berth_domain::version::V7;
+use berth_domain::version::V12;
 use berthd_facts::audit::{Audit, Kind, PodKey, Sighting};
 use berthd_facts::{PodFact, PodNode, PodTemplate};
 use std::net::IpAddr;
@@ -68,7 +68,7 @@ impl World {
             audit: Audit::default(),
             now_ms: 1,
         };
-        world.apply(Command::SetClusterVersion(SetClusterVersion { to: V7 }));
+        world.apply(Command::SetClusterVersion(SetClusterVersion { to: V12 }));
         world.create_vswitch("pods", cidr);
         for number in 1..=nodes {
             world.apply(Command::RegisterNode(RegisterNode {

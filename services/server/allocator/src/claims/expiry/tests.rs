@@ -7,7 +7,7 @@ use berth_domain::command::{
     Bind, BindClaim, CreateClaim, Expire, Header, Proof, Release, SetClusterVersion,
 };
 use berth_domain::id::*;
-use berth_domain::version::{ClusterVersion, V4, V12};
+use berth_domain::version::{ClusterVersion, V12};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::{Facts, Session};
@@ -54,7 +54,7 @@ impl World {
             clock,
             sweep: Sweep::default(),
         };
-        let raise = SetClusterVersion { to: V4 };
+        let raise = SetClusterVersion { to: V12 };
         world.apply(Command::SetClusterVersion(raise));
         world.apply(create_vswitch("a", "10.0.0.0/24", 1_000).command);
         world.apply(berthd_replica::samples::register_node("n1", 0).command);

@@ -21,7 +21,6 @@ use berth_domain::id::{
     EniId, EniNumber, JobId, MacAddress, NodeIdentity, Revision, SecurityGroup,
 };
 use berth_domain::row::{AddressState, Eni, EniKind, EniState, Node};
-use berth_domain::version::V9;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -117,9 +116,6 @@ pub fn adoption(ledger: &Ledger, eni: &CloudEni) -> Result<AdoptEni, String> {
 /// the command is not proposed.
 pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     let mut found = Adoptions::default();
-    if ledger.version() < V9 {
-        return found;
-    }
     let rows = rows_by_id(ledger);
     let is_wanted = |eni: &&CloudEni| match rows.get(eni.id.as_str()) {
         Some(row) => is_behind(ledger, audit, row, eni),

@@ -6,7 +6,7 @@ use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::EniKind;
-use berth_domain::version::V3;
+use berth_domain::version::V12;
 use berthd_replica::samples::{ip, proposal};
 
 mod adoption;
@@ -25,7 +25,7 @@ impl World {
         let ledger = Ledger::new(ClusterId::new("test").expect("a name"));
         let (node, eni) = (NodeId(0), EniNumber(0));
         let mut world = Self { ledger, node, eni };
-        world.done(Command::SetClusterVersion(SetClusterVersion { to: V3 }));
+        world.done(Command::SetClusterVersion(SetClusterVersion { to: V12 }));
         let Outcome::VSwitch(vswitch) = world.done(Command::CreateVSwitch(vswitch())) else {
             panic!("no vSwitch");
         };
@@ -353,8 +353,6 @@ fn a_vswitch_that_differs_is_barred() {
 #[test]
 fn a_silent_node_keeps_its_enis() {
     let mut world = World::new();
-    let to = berth_domain::version::V8;
-    world.done(Command::SetClusterVersion(SetClusterVersion { to }));
     world.done(Command::Recover(Recover {
         cluster: world.ledger.cluster().clone(),
         kind: berth_domain::row::RecoveryKind::RolledBack,

@@ -16,7 +16,6 @@ use berth_cloud::token::ClientToken;
 use berth_domain::command::NoteCloud;
 use berth_domain::id::{EniNumber, JobId, NodeId, SecurityGroup};
 use berth_domain::row::{Allocation, Eni, EniState};
-use berth_domain::version::V7;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -150,11 +149,6 @@ impl CloudState {
                     now_ms + RETRY_MS
                 };
                 self.repairs.due.insert((number, repair), due_ms);
-            } else if matches!(repair, Repair::Groups(_)) && self.cluster_row.version < V7 {
-                troubles
-                    .outdated
-                    .insert(number, format!("that needs cluster version {V7}"));
-                out.push(Effect::Replan([eni.node].into()));
             } else if let Some(call) = self.repair_call(&eni, &repair, troubles, now_ms) {
                 self.repairs.in_flight.insert(number, repair);
                 self.enqueue(

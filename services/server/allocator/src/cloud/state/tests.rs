@@ -109,7 +109,7 @@ fn apply(ledger: &mut Ledger, command: Command, wall_time_ms: u64) {
 
 /// The same ledger, which got its uid at that time.
 fn identified(wall_time_ms: u64) -> Ledger {
-    let (mut ledger, to) = (ledger(), berth_domain::version::V7);
+    let (mut ledger, to) = (ledger(), berth_domain::version::V12);
     apply(
         &mut ledger,
         Command::SetClusterVersion(SetClusterVersion { to }),
@@ -170,12 +170,6 @@ fn a_twins_eni_is_never_touched() {
     assert!(
         changed_at(&made, &ledger, 1_000_000).is_none(),
         "the gate is closed"
-    );
-    let to = berth_domain::version::V10;
-    apply(
-        &mut ledger,
-        Command::SetClusterVersion(SetClusterVersion { to }),
-        4,
     );
     apply(&mut ledger, Command::NoteCloud(NoteCloud::TakeOver), 4);
     assert_eq!(owners.map(|owner| goes(&ledger, owner, None)), [false; 3]);

@@ -19,7 +19,6 @@ use berth_domain::command::BindClaim;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, Node, OnEni};
-use berth_domain::version::V11;
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -123,7 +122,7 @@ fn try_decide(
             settled_at_ms,
             ..
         } => match world.view.location_of(claim) {
-            ClaimLocation::Moves(_) if !is_near && world.view.version() >= V11 => bind(None),
+            ClaimLocation::Moves(_) if !is_near => bind(None),
             ClaimLocation::Moves(job) => move_from(Source::Job(job)),
             ClaimLocation::Nowhere if need.is_some() => move_from(Source::Nowhere),
             ClaimLocation::On(on) if is_near && (on.node != node.id || !suits(&on.eni)) => {

@@ -12,7 +12,6 @@ use crate::eni_manager::work::Add;
 use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, Node, Provenance, VSwitch};
-use berth_domain::version::V7;
 use berthd_replica::definition::{Definition, FIELD, SUBNET, describe_ranges};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::has_own_link;
@@ -89,7 +88,7 @@ pub(super) fn apply(add: &mut Add, node: &Node, world: &World<'_>) -> Result<(),
     } else {
         apply_subnets(add, &definition, &exceptions, node, world)?
     };
-    add.provenance = if is_honoured && definition.refused.is_empty() && world.view.version() >= V7 {
+    add.provenance = if is_honoured && definition.refused.is_empty() {
         Provenance::Defined
     } else {
         Provenance::Legacy
@@ -142,7 +141,7 @@ fn may_differ(add: &Add, row: &VSwitch, world: &World<'_>) -> bool {
     let uses = world.view.uses();
     let is_its =
         uses.of_network(&add.key).contains_key(&row.id) || !uses.of_all().contains_key(&row.id);
-    is_its && has_own_link(&add.request, row) && world.view.version() >= V7
+    is_its && has_own_link(&add.request, row)
 }
 
 /// Compares the size of the subnet in the network's definition with that of the vSwitch. A smaller

@@ -8,7 +8,6 @@ use berth_domain::apply::check_interfaces;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, BOUND_AHEAD};
-use berth_domain::version::{V4, V5};
 use berthd_facts::Lookup;
 use berthd_facts::annotations::INTERFACES_ANNOTATION;
 use berthd_replica::failure::Failure;
@@ -21,9 +20,7 @@ pub(in crate::eni_manager) fn sibling_requests(
     world: &World<'_>,
 ) -> Result<Vec<Allocate>, Failure> {
     let pod = &add.request.pod;
-    // Older cluster versions cannot allocate several interfaces together, so each interface is
-    // handled by its own ADD.
-    if pod.name.as_str().is_empty() || world.view.version() < V4 {
+    if pod.name.as_str().is_empty() {
         return Ok(Vec::new());
     }
     let from_runtime =
@@ -121,7 +118,7 @@ pub(super) fn allocation_made_ahead<'a>(
 ) -> Option<&'a Arc<Allocation>> {
     // The runtime sets up the cluster network first, so that interface is never allocated in
     // advance.
-    if add.key.is_of_cluster_network() || world.view.version() < V5 {
+    if add.key.is_of_cluster_network() {
         return None;
     }
     let is_it = |row: &&Arc<Allocation>| {

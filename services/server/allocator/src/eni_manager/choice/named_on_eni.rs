@@ -4,18 +4,16 @@
 //! the ADD is then retried.
 
 use super::{Plan, REQUESTED, key};
-use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use berth_domain::command::{BindClaim, CreateClaim};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Node;
-use berth_domain::version::V9;
 use berthd_facts::annotations::ADDRESS_ANNOTATION;
 use berthd_replica::failure::Failure;
 
 /// Returns the `ClaimNeeded` error, to which the leader responds by creating the claim and retrying
 /// the ADD. If this ADD cannot have a claim, returns an error that explains why.
-pub fn answer(add: &Add, node: &Node, plan: &Plan, world: &World<'_>) -> Failure {
+pub fn answer(add: &Add, node: &Node, plan: &Plan) -> Failure {
     let refuse = |remedy: &str| {
         let reason = format!(
             "node {} gets its addresses from ENIs, where a specific address needs a claim; {remedy}run `berthctl claim create \
@@ -27,9 +25,6 @@ pub fn answer(add: &Add, node: &Node, plan: &Plan, world: &World<'_>) -> Failure
             reason,
         })
     };
-    if world.view.version() < V9 {
-        return refuse("finish the upgrade of the servers, or ");
-    }
     let (name, policy) = match &plan.claim {
         BindClaim::New { name, policy } | BindClaim::Owned { name, policy } => {
             (name.clone(), *policy)

@@ -10,7 +10,6 @@ use crate::eni_manager::work::Add;
 use crate::request::Interface;
 use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName, InterfaceName, NetworkName};
 use berth_domain::row::Claim;
-use berth_domain::version::V7;
 use berthd_facts::annotations::{Link, STATIC_ANNOTATION, network_names, secondary_networks};
 
 /// Returns the name of the interface's existing claim, or the name that a new claim would get.
@@ -32,9 +31,6 @@ pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> O
         view.claim(&plain)
             .filter(|_| is_first_interface(add, allocations))
     });
-    if view.version() < V7 {
-        return Some(positional.map_or(own, |claim| claim.name.clone()));
-    }
     let is_positional = |claim: &Claim| positional.is_some_and(|it| it.id == claim.id);
     let fitting = all(add, world).filter(|claim| {
         if claim.is_bound_to_sibling_interface(&add.key) {
@@ -133,9 +129,11 @@ fn has_moved_to_interface(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
 /// Returns false if the claim named after the ADD's interface is in a different vSwitch than
 /// `claim`. That means that the networks have swapped positions.
 fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
-    let own = world
-        .view
-        .claim(&ClaimName::of_sandbox(&add.key, &add.request.pod, V7));
+    let own = world.view.claim(&ClaimName::of_sandbox(
+        &add.key,
+        &add.request.pod,
+        world.view.version(),
+    ));
     if own.is_some_and(|own| own.vswitch != claim.vswitch) {
         return false;
     }

@@ -17,7 +17,6 @@ use berth_domain::command::{BindClaim, CreateClaim};
 use berth_domain::id::ClaimName;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate, Node, Overflow};
-use berth_domain::version::V9;
 use berth_domain::workload::{renames_pods, stateful_set_of};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -72,7 +71,7 @@ pub(super) fn decide(
         .fact
         .as_ref()
         .is_some_and(|fact| renames_pods(&fact.qualified_owner()));
-    if !is_renamed && world.view.version() >= V9 {
+    if !is_renamed {
         if ordinal.is_some()
             && last_slot(template, pod, world.view).is_none()
             && let Some(wait) = asked.await_ordinals(owner)
@@ -93,9 +92,7 @@ pub(super) fn decide(
     // Prefer the slot that matches the ordinal in the pod's name, even if the pod has no owner. The
     // pod may belong to a StatefulSet that has not been restored from a backup yet.
     let restored = stateful_set_of(pod).filter(|_| owner.is_empty());
-    let preferred = ordinal
-        .or(restored.map(|(_, ordinal)| ordinal))
-        .filter(|_| world.view.version() >= V9);
+    let preferred = ordinal.or(restored.map(|(_, ordinal)| ordinal));
     let free = (0..).zip(&slots).filter_map(|(number, slot)| match slot {
         // If the template lists its addresses, prefer slots whose claims still exist. The list may
         // have no address left for a deleted claim.

@@ -20,7 +20,6 @@ use berth_domain::id::{ClaimIdentity, ClaimName, PodName};
 use berth_domain::lending::VM_POD_PREFIX;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AllocationType, ClaimState, Node, Policy, VSwitch};
-use berth_domain::version::V6;
 use berth_proto::v1::IpamClaimFact;
 use berthd_facts::{INSTANCE, IPAM_CLAIM, Lookup, Object};
 use berthd_replica::failure::Failure;
@@ -86,11 +85,6 @@ impl Choice {
 
 impl Case<'_> {
     fn choose(&self) -> Step<Option<Decision>> {
-        // Until all servers are upgraded to a version that supports these claims, virtual machines
-        // get dynamic addresses.
-        if self.world.view.version() < V6 {
-            return Ok(None);
-        }
         self.await_own_fact()?;
         let Some(fact) = &self.known.fact else {
             return Ok(None);

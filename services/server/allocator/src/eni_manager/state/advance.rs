@@ -11,7 +11,6 @@ use berth_domain::command::{
     self, BindLent, ClaimNote, Command, FactsVersion, NoteClaim, Proof, Proposal,
 };
 use berth_domain::id::{AttachmentKey, Reason};
-use berth_domain::version::V9;
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use berthd_replica::request;
@@ -95,15 +94,13 @@ impl EniManagerState {
             Ok(()) => choice::decide(&add, &self.node, &self.allocations, &world),
             Err(decision) => *decision,
         };
-        if world.view.version() >= V9 {
-            add.owners = world.facts.owners(&add.key.cluster, &add.request.pod);
-        }
+        add.owners = world.facts.owners(&add.key.cluster, &add.request.pod);
         let decision = self.with_drift(&add, decision, world);
         choice::promise(&add, &decision, &world);
         match decision {
             Decision::Bind(choice) => Some(self.propose_bind(add, choice, out)),
             Decision::Find(plan) if self.node.pool.is_some() && !plan.requested.is_empty() => {
-                let failure = choice::named_on_eni::answer(&add, &self.node, &plan, &world);
+                let failure = choice::named_on_eni::answer(&add, &self.node, &plan);
                 add.answer(Err(failure));
                 None
             }

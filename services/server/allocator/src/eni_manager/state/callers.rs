@@ -11,7 +11,6 @@ use crate::sessions::Call;
 use berth_domain::id::{AttachmentKey, BootId, MachineId, NodeName};
 use berth_domain::row::Provenance;
 use berth_domain::row::Session;
-use berth_domain::version::V10;
 use berthd_replica::failure::Failure;
 use berthd_replica::planted::{self, Planted};
 use berthd_replica::request::{Allocate, Allocating, Caller};
@@ -156,10 +155,7 @@ impl EniManagerState {
             until_ms: until_ms(request.deadline_ms, world),
             came_at_ms: world.now_ms,
             key: self.shared_key(&request.key),
-            machine: request
-                .machine
-                .clone()
-                .filter(|_| world.view.version() >= V10),
+            machine: request.machine.clone(),
             request,
             span: spans::add(span, &self.node.name),
             callers: Vec::new(),

@@ -12,7 +12,6 @@ use crate::term::{CloudErrors, Flaw};
 use berth_domain::id::{EniId, EniNumber};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Eni, EniKind};
-use berth_domain::version::V7;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
@@ -29,10 +28,7 @@ impl EniManagerState {
             .view
             .pool_of(&self.node)
             .map(|pool| pool.groups_of(&self.node));
-        // Skip the check for older cluster versions, which cannot record new security groups for an
-        // ENI.
-        world.view.cluster_row().version >= V7
-            && eni.follows_pool()
+        eni.follows_pool()
             && wanted.is_some_and(|wanted| !wanted.is_empty() && wanted != eni.security_groups)
     }
 

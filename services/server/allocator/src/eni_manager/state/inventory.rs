@@ -9,8 +9,6 @@ use crate::eni_model::{Class, EniUsage, NodeEnis, NodeSpec, Primary, Status};
 use crate::term::{Flaw, Scope};
 use berth_cloud::budget::Level;
 use berth_domain::row::{Eni, EniKind, EniState};
-use berth_domain::version::V8;
-use berth_domain::version::V9;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -50,11 +48,10 @@ impl EniManagerState {
                 || spec.pool_groups.is_empty()
                 || self.released_error(world).is_some(),
             keeps_all: cloud.troubles.level() != Level::Normal,
-            version: world.view.version(),
             model: NodeEnis {
                 enis,
                 can_create: !rests(Scope::Enis(self.node.id)),
-                can_park: world.view.version() >= V9 && !cloud.troubles.is_parking_refused(),
+                can_park: !cloud.troubles.is_parking_refused(),
                 refused_classes: cloud
                     .troubles
                     .paused_classes(world.now_ms)
@@ -85,9 +82,7 @@ impl EniManagerState {
             inventory.dry.extend(is_dry.then_some(id));
             let is_tight = cloud.troubles.is_tight(self.node.id, id);
             inventory.tight.extend(is_tight.then_some(id));
-            inventory
-                .bulk
-                .extend((row.ipv6.is_none() && world.view.version() >= V8).then_some(id));
+            inventory.bulk.extend(row.ipv6.is_none().then_some(id));
         }
         Some(inventory)
     }

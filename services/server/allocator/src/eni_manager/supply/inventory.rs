@@ -7,7 +7,6 @@ use berth_domain::apply::JOB_ADDRESSES_MAX;
 use berth_domain::command::Plan;
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{Claim, Eni, EniState, Job, Step, Work};
-use berth_domain::version::{ClusterVersion, V10};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -38,7 +37,6 @@ pub(in crate::eni_manager) struct Inventory {
     /// True if no addresses or ENIs should be released, because calls are restricted while the
     /// cloud API is failing.
     pub keeps_all: bool,
-    pub version: ClusterVersion,
 }
 
 #[derive(Clone, Debug)]
@@ -86,14 +84,13 @@ impl Inventory {
         first: &'a Claim,
         others: impl Iterator<Item = &'a Claim>,
     ) -> Vec<&'a Claim> {
-        let most =
-            if self.version < V10 || first.lost.is_some() || self.tight.contains(&first.vswitch) {
-                1
-            } else if self.bulk.contains(&first.vswitch) {
-                Plan::ASSIGN_IPV4_MAX
-            } else {
-                JOB_ADDRESSES_MAX
-            };
+        let most = if first.lost.is_some() || self.tight.contains(&first.vswitch) {
+            1
+        } else if self.bulk.contains(&first.vswitch) {
+            Plan::ASSIGN_IPV4_MAX
+        } else {
+            JOB_ADDRESSES_MAX
+        };
         let mut taken = BTreeSet::from([first.id]);
         let others = others.filter(|claim| claim.lost.is_none() && taken.insert(claim.id));
         [first].into_iter().chain(others).take(most).collect()
@@ -102,11 +99,9 @@ impl Inventory {
     /// Decides how to remove a shared ENI from its node. Returns true if the ENI holds static
     /// addresses, and so should be detached instead of deleted.
     pub fn detaches(&self, eni: &EniDetail) -> bool {
-        self.version >= V10
-            && eni
-                .parked
-                .iter()
-                .any(|addresses| !addresses.contains(&eni.row.primary))
+        eni.parked
+            .iter()
+            .any(|addresses| !addresses.contains(&eni.row.primary))
     }
 }
 

@@ -5,7 +5,6 @@ use super::{Action, EniDetail, Inventory, SETS_PER_JOB};
 use crate::eni_model::{EniUsage, Need, NodeEnis, Status};
 use berth_domain::id::VSwitchId;
 use berth_domain::row::EniKind;
-use berth_domain::version::V10;
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
@@ -129,7 +128,7 @@ fn drain(inventory: &Inventory, usage: &EniUsage, eni: &EniDetail) -> Option<Act
     {
         return (usage.pending == 0).then_some(Action::Detach(eni.row.number));
     }
-    let only_doubts = inventory.version >= V10 && usage.parked == 0 && eni.is_deletable(usage);
+    let only_doubts = usage.parked == 0 && eni.is_deletable(usage);
     if (is_unused(usage) || only_doubts) && may_delete(eni) {
         return Some(Action::Delete(eni.row.number));
     }

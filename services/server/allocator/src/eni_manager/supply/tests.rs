@@ -77,7 +77,6 @@ fn node(eni_slots: u32, addresses_per_eni: u32, enis: &[(u32, u32)]) -> Inventor
         member_creates: 0,
         is_blocked: false,
         keeps_all: false,
-        version: berth_domain::version::V10,
     }
 }
 

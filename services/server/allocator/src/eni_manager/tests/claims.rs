@@ -10,7 +10,6 @@ use berth_domain::outcome::Outcome;
 use berth_domain::row::{
     AllocationType, ClaimTemplate, LabelSelector, Overflow, PodNetworkingSpec, PodSelector, Policy,
 };
-use berth_domain::version::V4;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::STALE_AFTER_MS;
@@ -179,8 +178,6 @@ pub(super) fn open(play: &mut Play, node: u64) -> SessionEpoch {
 #[test]
 fn the_end_of_a_session_is_waited_for() {
     let mut play = Play::new();
-    let raise = SetClusterVersion { to: V4 };
-    play.apply(Command::SetClusterVersion(raise));
     let row = play.ledger.vswitch(VSwitchId(1)).expect("there").clone();
     let lease = SetVSwitch {
         name: row.name.clone(),
@@ -391,7 +388,6 @@ fn what_may_be_static_waits_for_fresh_facts() {
     play.say(&mut session, Report::Synced(v1::FactsSynced {}));
     play.clock.advance(STALE_AFTER_MS + 1);
     let mut waiting = vec![(play.add(add("c2", "n1")), "pod-annotations")];
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
     let spec = PodNetworkingSpec {
         selector: PodSelector {
             pods: Some(LabelSelector::parse("app=db").expect("a selector")),
@@ -480,7 +476,6 @@ fn a_pod_that_a_dead_source_did_not_name_waits() {
 #[test]
 fn owners_are_a_matter_of_facts() {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
     let template = ClaimTemplate {
         name: ClaimTemplateName {
             cluster: claim_name("x").cluster,

@@ -5,7 +5,6 @@ use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::invariant;
 use berth_domain::row::*;
-use berth_domain::version::V9;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{self, DeclaredState, DeclaredState::*};
 use berthd_facts::Session;
@@ -19,7 +18,6 @@ const ADDED_AT_MS: u64 = 1_000;
 fn playing() -> (Play, Session) {
     let mut play = Play::new();
     play.clock.advance(ADDED_AT_MS);
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V9 }));
     let mut session = play.begin_facts();
     let other = v1::PodFact {
         namespace: "web".into(),

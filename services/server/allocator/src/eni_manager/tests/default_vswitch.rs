@@ -2,10 +2,9 @@
 
 use super::world::*;
 use berth_domain::address::Subnet;
-use berth_domain::command::{Command, DeleteVSwitch, RegisterNode, SetClusterVersion, SetVSwitch};
+use berth_domain::command::{Command, DeleteVSwitch, RegisterNode, SetVSwitch};
 use berth_domain::id::*;
 use berth_domain::row::{Announce, Outside};
-use berth_domain::version::V7;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, MainPlugin};
 use berthd_replica::samples::{add, create_vswitch, ip};
@@ -176,7 +175,6 @@ fn announce(play: &mut Play, id: VSwitchId, announce: Announce) {
 fn an_announced_range_is_only_for_pods_that_name_it() {
     for is_default_announced in [false, true] {
         let mut play = Play::new();
-        play.apply(Command::SetClusterVersion(SetClusterVersion { to: V7 }));
         let (a, b) = (of(&play, "a"), of(&play, "b"));
         announce(&mut play, b, Announce::Link);
         if is_default_announced {
@@ -197,7 +195,6 @@ fn an_announced_range_is_only_for_pods_that_name_it() {
 #[test]
 fn an_annotation_names_an_announced_range() {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V7 }));
     let name = VSwitchName::new("a").expect("a name");
     play.apply(Command::DeleteVSwitch(DeleteVSwitch { name }));
     let mut create = create_vswitch("pods", "10.244.0.0/16", 1_000).command;

@@ -1,23 +1,15 @@
 //! All interfaces of a pod, or none: asked for together, or listed by the pod.
 
 use super::world::{Play, told};
-use berth_domain::command::{Command, CreateClaim, SetClusterVersion};
+use berth_domain::command::{Command, CreateClaim};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Policy;
-use berth_domain::version::{V4, V5};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Allocate;
 use berthd_replica::samples::*;
-
-fn play() -> Play {
-    let mut play = Play::new();
-    let raise = Command::SetClusterVersion(SetClusterVersion { to: V4 });
-    assert!(play.apply(raise).result.is_ok());
-    play
-}
 
 /// An ADD of another interface of the same sandbox.
 fn beside(container: &str, interface: &str, vswitch: &str) -> Allocate {
@@ -64,7 +56,7 @@ fn bound(play: &Play) -> usize {
 /// Promise: all of them are one command, proposed when the last has its address, and one answer in their order.
 #[test]
 fn all_are_one_command() {
-    let mut play = play();
+    let mut play = Play::new();
     let mut waiting = play.add_all(three("c1"));
     let asks = play.asks();
     assert_eq!(asks.iter().map(|ask| ask.2).collect::<Vec<_>>(), [2, 1]);
@@ -84,7 +76,7 @@ fn all_are_one_command() {
 /// Promise: if one cannot be had nobody gets anything, what was promised to the others goes back, and the answer names it.
 #[test]
 fn one_without_an_address_ends_all() {
-    let mut play = play();
+    let mut play = Play::new();
     let mut waiting = play.add_all(three("c1"));
     let asks = play.asks();
     play.grant(asks[0].0, &["10.0.0.1", "10.0.0.2"]);
@@ -108,7 +100,7 @@ fn one_without_an_address_ends_all() {
 /// Promise: where the ledger refuses one choice that one is made again, and the others keep theirs.
 #[test]
 fn one_choice_is_made_again() {
-    let mut play = play();
+    let mut play = Play::new();
     let mut waiting = play.add_all(three("c1"));
     let asks = play.asks();
     play.grant(asks[0].0, &["10.0.0.1", "10.0.0.2"]);
@@ -140,7 +132,7 @@ fn one_choice_is_made_again() {
 /// Promise: a DEL of one of them before they are proposed ends all, and nothing is kept for any.
 #[test]
 fn a_del_of_one_ends_all() {
-    let mut play = play();
+    let mut play = Play::new();
     let mut waiting = play.add_all(three("c1"));
     let asks = play.asks();
     play.grant(asks[0].0, &["10.0.0.1", "10.0.0.2"]);
@@ -155,7 +147,7 @@ fn a_del_of_one_ends_all() {
 /// Promise: what certainly was not committed leaves nothing behind; a repeat of all finds what the first made.
 #[test]
 fn a_failure_and_a_repeat() {
-    let mut play = play();
+    let mut play = Play::new();
     let ask = |play: &mut Play| {
         let waiting = play.add_all(three("c1"));
         let asks = play.asks();
@@ -186,7 +178,7 @@ fn a_failure_and_a_repeat() {
 /// new ones, and what is never asked for ends with the sandbox's DEL.
 #[test]
 fn the_first_add_brings_what_the_pod_lists() {
-    let mut play = play();
+    let mut play = Play::new();
     let text = "net@net1, net@net2=b, net@net3=b";
     annotated(&mut play, "berth.io/interfaces", text);
     let mut first = play.add(add("c1", "n1"));
@@ -217,9 +209,7 @@ fn the_first_add_brings_what_the_pod_lists() {
 /// what was bound for it, and ends it by its DEL.
 #[test]
 fn a_network_may_have_two_names() {
-    let mut play = play();
-    let raise = Command::SetClusterVersion(SetClusterVersion { to: V5 });
-    assert!(play.apply(raise).result.is_ok());
+    let mut play = Play::new();
     let text = "shop/main@eth0, shop/storage@net1=b, other@net2=b";
     annotated(&mut play, "berth.io/interfaces", text);
     let mut first = play.add(add("c1", "n1"));
@@ -251,7 +241,7 @@ fn a_network_may_have_two_names() {
 /// Promise: two interfaces of a pod that are asked for at once, and wait for what it lists, do not wait for each other.
 #[test]
 fn two_that_come_at_once_do_not_block_each_other() {
-    let mut play = play();
+    let mut play = Play::new();
     let mut session = play.begin_facts();
     let mut both = ["eth0", "net1"].map(|interface| play.add(beside("c1", interface, "a")));
     assert!(play.asks().is_empty(), "the facts have not synced");
@@ -271,7 +261,7 @@ fn two_that_come_at_once_do_not_block_each_other() {
 /// Promise: who asks anew while the first still waits gets all or none too, also when the first finds nothing.
 #[test]
 fn whoever_comes_after_a_failure_begins_anew() {
-    let mut play = play();
+    let mut play = Play::new();
     annotated(&mut play, "berth.io/interfaces", "net@net1=b");
     let mut later = beside("c1", "eth0", "a");
     let mut first = play.add(later.clone());
@@ -307,7 +297,7 @@ fn an_older_cluster_binds_one_by_one() {
 /// Promise: each interface of a static pod has a claim of its own, and all are bound by one command.
 #[test]
 fn a_static_pod_keeps_an_address_for_each() {
-    let mut play = play();
+    let mut play = Play::new();
     annotated(&mut play, "berth.io/static-address", "never");
     let mut waiting = play.add_all(three("c1"));
     let asks = play.asks();
@@ -324,7 +314,7 @@ fn a_static_pod_keeps_an_address_for_each() {
 #[test]
 fn a_pods_claim_is_its_first_interfaces() {
     for with_eth0 in [false, true] {
-        let mut play = play();
+        let mut play = Play::new();
         let request = beside("c1", "net1", "a");
         let (cluster, pod) = (request.key.cluster.clone(), request.pod.clone());
         let create = Command::CreateClaim(CreateClaim {
@@ -353,7 +343,7 @@ fn a_pods_claim_is_its_first_interfaces() {
 /// Promise: a list that makes no sense is refused with the reason, and nothing is kept.
 #[test]
 fn what_a_pod_cannot_have_is_refused() {
-    let mut play = play();
+    let mut play = Play::new();
     annotated(&mut play, "berth.io/interfaces", "net@net1, other@net1");
     let mut waiting = play.add(add("c1", "n1"));
     let refused = told(&mut waiting).expect("told").expect_err("twice");

@@ -3,10 +3,9 @@
 use super::shared::template;
 use super::world::{Play, told};
 use crate::claims::{Inputs, Sweep};
-use berth_domain::command::{Command, SetClaimTemplate, SetClusterVersion};
+use berth_domain::command::{Command, SetClaimTemplate};
 use berth_domain::id::{ClaimIdentity, WorkloadName};
 use berth_domain::row::{ClaimTemplate, LabelSelector, Overflow, Policy};
-use berth_domain::version::{ClusterVersion, V9, V10};
 use berth_proto::v1::{self, facts_report::Report};
 use berthd_facts::Session;
 use berthd_replica::samples::{add_pod, del, ip};
@@ -22,11 +21,9 @@ struct Site {
 }
 
 impl Site {
-    fn new(workload: &str, version: ClusterVersion) -> Self {
+    fn new(workload: &str) -> Self {
         let mut play = Play::new();
-        play.apply(Command::SetClusterVersion(SetClusterVersion {
-            to: version,
-        }));
+
         let answer = play.apply(Command::SetClaimTemplate(SetClaimTemplate {
             template: ClaimTemplate {
                 workload: WorkloadName::new(workload).expect("a name"),
@@ -119,17 +116,13 @@ fn fact(pod: &str) -> v1::PodFact {
     }
 }
 
-/// Promise: a pod of any controller that keeps names gets its slot again. Controls: an older cluster version, and generated names.
+/// Promise: a pod of any controller that keeps names gets its slot again. The control: generated names.
 #[test]
 fn a_name_gets_its_last_slot() {
-    for (owner, version, slot) in [
-        ("StrimziPodSet/db", V10, 2),
-        ("StrimziPodSet/db", V9, 0),
-        ("Deployment/db", V10, 0),
-    ] {
-        let mut site = Site::new(owner, version);
+    for (owner, slot) in [("StrimziPodSet/db", 2), ("Deployment/db", 0)] {
+        let mut site = Site::new(owner);
         site.run_once(owner);
-        assert_eq!(site.start("db-2", owner), Some(slot), "{owner} {version}");
+        assert_eq!(site.start("db-2", owner), Some(slot), "{owner}");
     }
 }
 
@@ -137,7 +130,7 @@ fn a_name_gets_its_last_slot() {
 #[test]
 fn a_restored_pod_gets_its_slot() {
     for workload in ["", DB] {
-        let mut site = Site::new(workload, V10);
+        let mut site = Site::new(workload);
         site.run_once(DB);
         assert_eq!(site.start("db-2", ""), Some(2));
     }
@@ -146,7 +139,7 @@ fn a_restored_pod_gets_its_slot() {
 /// Promise: when the first ordinal rises, pods keep their slots, and a new pod gets the retired one's.
 #[test]
 fn a_new_first_ordinal_moves_no_pod() {
-    let mut site = Site::new(DB, V10);
+    let mut site = Site::new(DB);
     site.run_once(DB);
     site.scale(DB, 1, 3);
     let slots = ["db-3", "db-2", "db-1"].map(|pod| site.start(pod, DB));
@@ -157,7 +150,7 @@ fn a_new_first_ordinal_moves_no_pod() {
 #[test]
 fn two_sets_share_a_template() {
     for (replicas, slot) in [(3, None), (2, Some(2))] {
-        let mut site = Site::new("", V10);
+        let mut site = Site::new("");
         site.run_once(DB);
         site.scale(DB, 0, replicas);
         site.scale("StatefulSet/kv", 0, 1);
@@ -168,7 +161,7 @@ fn two_sets_share_a_template() {
 /// Promise: `scale-down` ends the retired pod's slot, and not the one with the highest number.
 #[test]
 fn scale_down_follows_the_pod() {
-    let mut site = Site::new(DB, V10);
+    let mut site = Site::new(DB);
     site.run_once(DB);
     site.scale(DB, 1, 2);
     let play = &mut site.play;

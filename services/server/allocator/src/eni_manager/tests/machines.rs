@@ -1,9 +1,8 @@
 //! Reboots, namesakes and replacements of a node without an agent.
 
 use super::world::*;
-use berth_domain::command::{Command, SetClusterVersion};
+use berth_domain::command::Command;
 use berth_domain::id::{BootId, MachineId, NodeId};
-use berth_domain::version::{V9, V10};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Release};
 use berthd_replica::samples::{add, boot, del};
@@ -31,7 +30,6 @@ fn bind(play: &mut Play, request: Allocate, address: &str) -> Result<NodeId, Fai
 /// Machine m1 has bound c1 a minute ago, after an hour in boot-1.
 fn running(has_new_leader: bool) -> (Play, NodeId) {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V10 }));
     let node = bind(&mut play, call("c1", "m1", "boot-1", HOUR_MS), "10.0.0.1");
     play.clock.advance(60_000);
     if has_new_leader {
@@ -110,17 +108,4 @@ fn a_paused_machine_returns() {
         "10.0.0.3",
     )
     .expect("it is heard");
-}
-
-/// Promise: a shim that names its machine works before the cluster version can store that.
-#[test]
-fn an_older_cluster_binds_without_the_machine() {
-    let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V9 }));
-    let node = bind(&mut play, call("c1", "m1", "boot-1", 10), "10.0.0.1").expect("bound");
-    assert!(
-        play.ledger
-            .node_allocations(node)
-            .all(|row| row.machine.is_none())
-    );
 }

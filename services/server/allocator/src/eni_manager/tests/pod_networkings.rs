@@ -5,7 +5,6 @@ use crate::eni_manager::choice::FACTS_LAG_MS;
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::*;
-use berth_domain::version::V4;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::Session;
@@ -45,7 +44,6 @@ type Pod<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 /// With these rules, and the facts of these pods.
 fn playing(rules: &[(&str, PodNetworkingSpec)], pods: &[Pod<'_>]) -> (Play, Session) {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
     for (name, spec) in rules {
         set(&mut play, name, spec.clone());
     }

@@ -7,12 +7,11 @@ use crate::term::CloudErrors;
 use berth_domain::address::NetworkKind;
 use berth_domain::capacity::NodeMode;
 use berth_domain::command::{
-    self, AdvanceJob, BeginJob, Bind, BindClaim, Command, Plan, SetClusterVersion, SetNodePool,
+    self, AdvanceJob, BeginJob, Bind, BindClaim, Command, Plan, SetNodePool,
 };
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::{Cause, EniKind, IdleSettings, Job, Policy, Step, VSwitchChoice, Work};
-use berth_domain::version::{V4, V7, V8};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_replica::samples::{add, add_pod, create_vswitch, ip, key, register_node};
@@ -33,8 +32,6 @@ fn pooled_with_slots(eni_slots: u32) -> Play {
 
 pub(super) fn pooled_in(mode: NodeMode, eni_slots: u32) -> Play {
     let mut play = Play::new();
-    let raise = SetClusterVersion { to: V4 };
-    apply(&mut play, Command::SetClusterVersion(raise));
     let mut create = create_vswitch("pods", "10.2.0.0/24", 1_000).command;
     if let Command::CreateVSwitch(create) = &mut create {
         create.kind = NetworkKind::Vpc;
@@ -143,8 +140,6 @@ fn a_quiet_node_deletes_its_empty_eni() {
 fn a_full_node_recalls_its_lent_addresses() {
     for (eni_slots, is_recalled) in [(1, true), (2, false)] {
         let mut play = pooled_with_slots(eni_slots);
-        let raise = SetClusterVersion { to: V7 };
-        apply(&mut play, Command::SetClusterVersion(raise));
         play.troubles = Some(CloudErrors::default());
         let addresses: Vec<_> = (10..20)
             .map(|last| IpAddr::from([10, 2, 0, last]))
@@ -166,8 +161,8 @@ fn a_full_node_recalls_its_lent_addresses() {
     }
 }
 
-/// Promise: a rule's security groups are refused below cluster version 8. From then on its pods wait for missing facts, because
-/// they would otherwise start in the pool's groups.
+/// Promise: the pods of a rule with security groups wait for missing facts, because they would
+/// otherwise start in the pool's groups.
 #[test]
 fn a_rules_groups_are_never_passed_over() {
     let mut play = pooled();
@@ -183,29 +178,6 @@ fn a_rules_groups_are_never_passed_over() {
         &mut play,
         Command::SetPodNetworking(command::SetPodNetworking { name, spec }),
     );
-    let need = |ledger: &berth_domain::Ledger| {
-        let node = ledger.nodes().next().expect("there");
-        let spec = NodeSpec::of(
-            node,
-            ledger.pool_of(node).expect("pooled"),
-            &Default::default(),
-        );
-        let rule = ledger.pod_networkings().next().map(|rule| &**rule);
-        spec.need(
-            &Requirements {
-                rule,
-                ..Default::default()
-            },
-            ledger,
-        )
-    };
-    let refusal = need(&play.ledger).expect_err("too old").to_string();
-    assert!(refusal.contains("needs cluster version 8"), "{refusal}");
-    apply(
-        &mut play,
-        Command::SetClusterVersion(SetClusterVersion { to: V8 }),
-    );
-    need(&play.ledger).expect("served");
     let _waits = play.add(add_pod("c2", "n1", "db"));
     assert!(play.proposed().is_empty());
 }

@@ -4,7 +4,6 @@ use super::world::{Play, told};
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::{ClaimTemplate, Overflow, Policy};
-use berth_domain::version::V4;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::{OPERATOR_EPOCH_MIN, Session};
@@ -36,7 +35,6 @@ type Pod<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 /// With slots 10.0.0.50 and on, and the facts of these pods.
 fn playing(slots: u32, overflow: Overflow, pods: &[Pod<'_>]) -> (Play, Session) {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
     if slots > 0 {
         let addresses: Vec<IpAddr> = (0..slots)
             .map(|slot| ip(&format!("10.0.0.{}", 50 + slot)))

@@ -7,10 +7,11 @@ use crate::term::message::Grant;
 use crate::term::{CloudErrors, LedgerView};
 use berth_actors::{ManualClock, Reply, Waiting};
 use berth_domain::Ledger;
-use berth_domain::command::{Command, Header, Proposal};
+use berth_domain::command::{Command, Header, Proposal, SetClusterVersion};
 use berth_domain::event::EventGroup;
 use berth_domain::id::*;
 use berth_domain::outcome::{Answer, Refusal};
+use berth_domain::version::{ClusterVersion, V12};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::{Facts, Session};
@@ -54,12 +55,22 @@ impl Play {
 
     /// The same, with ENI slots on n1; 0 = no limit.
     pub fn with_slots(eni_slots: u32, addresses_per_eni: u32) -> Self {
+        Self::build(V12, eni_slots, addresses_per_eni)
+    }
+
+    /// Like [`Self::new`], at this cluster version. Tests use it to make the rows of old releases.
+    pub fn at_version(version: ClusterVersion) -> Self {
+        Self::build(version, 0, 0)
+    }
+
+    fn build(to: ClusterVersion, eni_slots: u32, addresses_per_eni: u32) -> Self {
         let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
         let commands = vec![
             create_vswitch("a", "10.0.0.0/24", 1_000),
             create_vswitch("b", "10.0.1.0/24", 1_000),
             register_node("n2", 0),
             with_slots(register_node("n1", 0), eni_slots, addresses_per_eni),
+            proposal(Command::SetClusterVersion(SetClusterVersion { to })),
         ];
         let applied = ledger.apply(&header(0), commands);
         assert!(

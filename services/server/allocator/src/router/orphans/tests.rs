@@ -11,7 +11,7 @@ use berth_domain::command::{
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::NodeEndpoint;
-use berth_domain::version::{V4, V5, V6, V10};
+use berth_domain::version::V12;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::Session;
@@ -84,8 +84,7 @@ impl World {
             is_told: true,
             heartbeat: v1::FactsHeartbeat::default(),
         };
-        let to = if machine.is_some() { V10 } else { V4 };
-        let raise = SetClusterVersion { to };
+        let raise = SetClusterVersion { to: V12 };
         world.apply(Command::SetClusterVersion(raise));
         world.apply(create_vswitch("a", "10.0.0.0/24", 1_000).command);
         world.apply(register_node("n1", 0).command);
@@ -424,8 +423,6 @@ fn a_deleted_node_keeps_nothing_warm() {
 fn a_deleted_node_is_forgotten() {
     let forgotten_after_s = |joined: bool, is_spoken_for: bool| {
         let mut world = World::new();
-        let raise = SetClusterVersion { to: V5 };
-        world.apply(Command::SetClusterVersion(raise));
         let mut register = register_node("n1", 0).command;
         if let Command::RegisterNode(register) = &mut register {
             register.joined = joined;
@@ -485,9 +482,6 @@ fn a_static_pod_is_not_its_own_successor() {
 #[test]
 fn a_deleted_and_silent_node_loses_its_endpoint() {
     let mut world = World::new();
-    for to in [V5, V6] {
-        world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
-    }
     world.apply(Command::SetNodeEndpoint(command::SetNodeEndpoint {
         node: world.node(),
         endpoint: NodeEndpoint {

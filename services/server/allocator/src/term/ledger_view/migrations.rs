@@ -4,7 +4,6 @@
 use super::LedgerView;
 use berth_domain::id::AttachmentKey;
 use berth_domain::row::{Allocation, Claim};
-use berth_domain::version::V7;
 use std::sync::Arc;
 
 // === impl LedgerView ===
@@ -18,7 +17,7 @@ impl LedgerView {
     /// Returns the allocations of imported virtual machine pods for which a claim can be created
     /// now.
     pub(crate) fn imported_launchers(&self) -> impl Iterator<Item = &Allocation> {
-        let can_claim = self.version() >= V7 && self.recovery.is_none();
+        let can_claim = self.recovery.is_none();
         self.imported_launchers
             .values()
             .filter(move |_| can_claim)

@@ -25,7 +25,6 @@ struct Flaky {
     steps: Arc<Mutex<Vec<(u32, Then)>>>,
     /// From which chunk on it was asked, each time.
     asked: Arc<Mutex<Vec<u32>>>,
-    knows_no_first_chunk: bool,
 }
 
 const CHUNKS: u32 = 4;
@@ -55,7 +54,6 @@ impl Peer for Flaky {
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         let first = request.into_inner().first_chunk;
         self.asked.lock().push(first);
-        let first = if self.knows_no_first_chunk { 0 } else { first };
         let step = self.steps.lock().pop();
         let (count, then) = step.unwrap_or((CHUNKS, Then::Ends));
         let end = CHUNKS.min(first + count);
@@ -146,20 +144,14 @@ async fn a_broken_stream_goes_on() {
     assert_eq!(*flaky.asked.lock(), [0, 1, 2, 2, 3]);
 }
 
-/// Promise: what the driver has from an earlier try is not asked for again, and skipped if the sender begins at the
-/// beginning all the same.
+/// Promise: what the driver has from an earlier try is not asked for again.
 #[tokio::test]
 async fn an_earlier_beginning_counts() {
-    for knows_no_first_chunk in [false, true] {
-        let flaky = Flaky {
-            knows_no_first_chunk,
-            ..Flaky::default()
-        };
-        let (came, ended) = fetched(flaky.clone(), 3).await;
-        ended.expect("all of it");
-        assert_eq!(came, chunks(3));
-        assert_eq!(*flaky.asked.lock(), [3]);
-    }
+    let flaky = Flaky::default();
+    let (came, ended) = fetched(flaky.clone(), 3).await;
+    ended.expect("all of it");
+    assert_eq!(came, chunks(3));
+    assert_eq!(*flaky.asked.lock(), [3]);
 }
 
 /// Promise: a snapshot that is gone is given up at once, a member that only breaks after a few tries.

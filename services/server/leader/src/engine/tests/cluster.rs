@@ -3,7 +3,7 @@
 use crate::backend::Backend;
 use crate::engine::{Engine, EngineOptions};
 use berth_domain::id::{Endpoint, MemberId};
-use berth_domain::version::{ClusterVersion, V1, supported_versions};
+use berth_domain::version::{ClusterVersion, V12, supported_versions};
 use berth_raft::driver::source::{FetchError, SnapshotSource};
 use berth_raft::log_store::SnapshotMeta;
 use berth_raft::start::Start;
@@ -114,7 +114,7 @@ impl Cluster {
                 .map(|id| (id, TempDir::new().expect("a directory")))
                 .collect(),
             thresholds,
-            first_version: V1,
+            first_version: V12,
             session_times: Times::default(),
             client_endpoints: (1..=size).map(listed).collect(),
         }

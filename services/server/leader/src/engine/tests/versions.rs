@@ -2,9 +2,9 @@
 
 use super::cluster::{Cluster, run};
 use super::samples::*;
-use berth_domain::command::{Command, Header, Repair, SetClusterVersion};
+use berth_domain::command::{Command, Header, SetClusterVersion};
 use berth_domain::outcome::Refusal;
-use berth_domain::version::{ClusterVersion, V1, V2, supported_versions};
+use berth_domain::version::{ClusterVersion, V1, V7, V12, V13, supported_versions};
 use berthd_replica::codec::{Entry, encode_entry};
 use berthd_replica::failure::Failure;
 use bytes::Bytes;
@@ -36,7 +36,7 @@ async fn ended_by(bytes: Vec<u8>) -> (String, bool) {
     let history = berth_store::Directory::open(&cluster.path(1), Default::default())
         .and_then(|directory| directory.history())
         .expect("whole");
-    let took_effect = history.1.through().revision > 2;
+    let took_effect = history.1.through().revision > 3;
     (stopped, took_effect)
 }
 
@@ -122,35 +122,37 @@ fn the_version_opens_its_commands() {
         let mut cluster = Cluster::begin(1).await;
         let (_, backend) = cluster.leader().await;
         furnish(&backend, "10.0.0.0/24", 0, &["n1"]).await;
-        let refused = failure(backend.admission.propose(repair()).await);
+        let refused = failure(backend.admission.propose(delete_reporter()).await);
         assert!(
             matches!(
                 refused,
-                Failure::Refused(Refusal::VersionTooLow { needed: V2, .. })
+                Failure::Refused(Refusal::VersionTooLow { needed: V13, .. })
             ),
             "{refused}"
         );
         done(
             &backend,
-            proposal(Command::SetClusterVersion(SetClusterVersion { to: V2 })),
+            proposal(Command::SetClusterVersion(SetClusterVersion { to: V13 })),
         )
         .await;
-        assert_eq!(backend.reads.versions().current(), V2);
-        let decided = backend.admission.propose(repair()).await.expect("proposed");
-        assert!(
-            matches!(decided.result, Err(Refusal::NotBroken { .. })),
-            "{decided:?}"
-        );
+        assert_eq!(backend.reads.versions().current(), V13);
+        let decided = backend
+            .admission
+            .propose(delete_reporter())
+            .await
+            .expect("proposed");
+        assert!(decided.result.is_ok(), "{decided:?}");
         drop(backend);
         cluster.end(1).await;
         cluster.restart(1).await;
         let (_, backend) = cluster.leader().await;
-        assert_eq!(backend.reads.versions().current(), V2);
-        let decided = backend.admission.propose(repair()).await.expect("proposed");
-        assert!(
-            matches!(decided.result, Err(Refusal::NotBroken { .. })),
-            "{decided:?}"
-        );
+        assert_eq!(backend.reads.versions().current(), V13);
+        let decided = backend
+            .admission
+            .propose(delete_reporter())
+            .await
+            .expect("proposed");
+        assert!(decided.result.is_ok(), "{decided:?}");
         drop(backend);
         cluster.shutdown().await;
     });
@@ -161,16 +163,17 @@ fn the_version_opens_its_commands() {
 #[test]
 fn a_new_cluster_begins_at_its_programs_version() {
     run(async {
-        let mut cluster = Cluster::begin_at(3, V2).await;
+        let mut cluster = Cluster::begin_at(3, V13).await;
         cluster.end(3).await;
         let (_, backend) = cluster.leader().await;
         let first = done(&backend, create_vswitch("z", "10.9.0.0/24", 0)).await;
         assert_eq!(first.revision.0, 2, "the version came first");
-        let decided = backend.admission.propose(repair()).await.expect("proposed");
-        assert!(
-            matches!(decided.result, Err(Refusal::NotBroken { .. })),
-            "{decided:?}"
-        );
+        let decided = backend
+            .admission
+            .propose(delete_reporter())
+            .await
+            .expect("proposed");
+        assert!(decided.result.is_ok(), "{decided:?}");
         drop(backend);
         cluster.shutdown().await;
     });
@@ -185,10 +188,10 @@ fn an_old_cluster_stays_where_it_is() {
         done(&backend, create_vswitch("z", "10.9.0.0/24", 0)).await;
         drop(backend);
         cluster.end(1).await;
-        cluster.upgrade(V2);
+        cluster.upgrade(V13);
         cluster.restart(1).await;
         let (_, backend) = cluster.leader().await;
-        let refused = failure(backend.admission.propose(repair()).await);
+        let refused = failure(backend.admission.propose(delete_reporter()).await);
         assert!(
             matches!(refused, Failure::Refused(Refusal::VersionTooLow { .. })),
             "{refused}"
@@ -198,10 +201,29 @@ fn an_old_cluster_stays_where_it_is() {
     });
 }
 
-fn repair() -> berth_domain::command::Proposal {
-    proposal(Command::Repair(Repair::FreeAddress {
-        address: ip("10.0.0.1"),
-    }))
+/// A command that needs cluster version 13.
+fn delete_reporter() -> berth_domain::command::Proposal {
+    proposal(Command::DeleteReporter(key("any").cluster))
+}
+
+/// Promise: a leader raises an old ledger to cluster version 12 before it serves, and no further.
+#[test]
+fn an_old_ledger_is_raised_before_anything_is_served() {
+    run(async {
+        let mut cluster = Cluster::begin_at(1, V7).await;
+        let (_, backend) = cluster.leader().await;
+        assert_eq!(backend.reads.versions().current(), V7, "the control");
+        drop(backend);
+        cluster.end(1).await;
+        cluster.upgrade(V13);
+        cluster.restart(1).await;
+        let (_, backend) = cluster.leader().await;
+        assert_eq!(backend.reads.versions().current(), V12);
+        let first = done(&backend, create_vswitch("z", "10.9.0.0/24", 0)).await;
+        assert_eq!(first.revision.0, 3, "only the two versions came before");
+        drop(backend);
+        cluster.shutdown().await;
+    });
 }
 
 /// Promise: a new cluster is at its first version as soon as its leader says that it serves, so no first command is too new.

@@ -172,21 +172,18 @@ fn clusters_with_facts_are_remembered() {
     assert_eq!(restarted.digest(), machine.digest());
 }
 
-/// Promise: a snapshot is compressed only once every member can read that, and restores to the same state either way.
+/// Promise: a snapshot is compressed except for its first chunk, and restores to the same state.
 #[test]
-fn a_snapshot_is_compressed_from_version_5_on() {
+fn a_snapshot_is_compressed() {
     let (mut machine, progress) = machine();
     progress.record_durable(Revision(u64::MAX), 0);
     let nodes = (0..3_000).map(|number| register_node(&format!("worker-{number}"), 0));
-    let raise = vec![crate::versions::raise(V5, "test")];
-    for (index, proposals, is_raised) in [(6, nodes.collect(), false), (7, raise, true)] {
-        machine
-            .apply(index, &entry(index, proposals))
-            .expect("applied");
-        assert_eq!(machine.ledger().version() == V5, is_raised);
-        let chunks: Vec<_> = LedgerMachine::encode(machine.freeze()).collect();
-        assert_eq!(ledger::Chunk::from_bytes(&chunks[1]).is_err(), is_raised);
-        let (ledger, _) = ledger_from_chunks(&mut chunks.into_iter()).expect("restored");
-        assert_eq!(ledger.digest(), machine.digest());
-    }
+    machine
+        .apply(6, &entry(6, nodes.collect()))
+        .expect("applied");
+    let chunks: Vec<_> = LedgerMachine::encode(machine.freeze()).collect();
+    let is_plain = |number: usize| ledger::Chunk::from_bytes(&chunks[number]).is_ok();
+    assert_eq!([is_plain(0), is_plain(1)], [true, false]);
+    let (ledger, _) = ledger_from_chunks(&mut chunks.into_iter()).expect("restored");
+    assert_eq!(ledger.digest(), machine.digest());
 }

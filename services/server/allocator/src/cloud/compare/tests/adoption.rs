@@ -5,17 +5,15 @@ use berth_cloud::vswitch::Instance;
 use berth_domain::capacity::NodeMode;
 use berth_domain::event::EventGroup;
 use berth_domain::row::{IdleSettings, NO_NODE, Policy, RecoveryKind, VSwitchChoice};
-use berth_domain::version::{ClusterVersion, V9, V10};
 
 /// A restored ledger, in which an administrator has confirmed the pool's node `worker-2`.
 fn restored() -> World {
-    restored_at(V9, |_, _| {})
+    restored_with(|_, _| {})
 }
 
 /// The same at any version. `amend` gets the ledger just after its recovery, with that event group.
-fn restored_at(to: ClusterVersion, amend: impl Fn(&mut Ledger, &EventGroup)) -> World {
+fn restored_with(amend: impl Fn(&mut Ledger, &EventGroup)) -> World {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { to }));
     let mut create = vswitch();
     create.name = VSwitchName::new("more").expect("a name");
     create.ipv4.as_mut().expect("set").cidr = "10.2.0.0/24".parse().expect("a cidr");
@@ -239,7 +237,7 @@ fn deletions(world: &World, audit: Option<&Audit>) -> usize {
 /// addresses, and deletes those without a claim. The control: before the take-over it adopts none.
 #[test]
 fn a_rebuilt_ledger_adopts_what_is_left() {
-    let mut world = restored_at(V10, |ledger, recovery| {
+    let mut world = restored_with(|ledger, recovery| {
         ledger.rebase(&World::new().ledger, recovery);
     });
     let (audit, _) = left_behind(&mut world);
@@ -258,7 +256,7 @@ fn a_rebuilt_ledger_adopts_what_is_left() {
 /// The control: the ENI goes once that address is gone.
 #[test]
 fn an_unknown_address_is_not_given_up() {
-    let mut world = restored_at(V10, |_, _| {});
+    let mut world = restored_with(|_, _| {});
     let (mut audit, claim) = left_behind(&mut world);
     world.done(Command::NoteCloud(NoteCloud::TakeOver));
     assert_eq!(
@@ -305,10 +303,10 @@ fn attached(mut world: World) -> (World, Audit) {
 /// ENI for a single pod frees its slot. The control: a rebuild from the copy adopts everything.
 #[test]
 fn an_unknown_address_on_a_node_is_withheld() {
-    let rebuilt = restored_at(V10, |ledger, recovery| {
+    let rebuilt = restored_with(|ledger, recovery| {
         ledger.rebase(&World::new().ledger, recovery);
     });
-    for (world, may_have_lost) in [(restored_at(V10, |_, _| {}), true), (rebuilt, false)] {
+    for (world, may_have_lost) in [(restored_with(|_, _| {}), true), (rebuilt, false)] {
         let (mut world, audit) = attached(world);
         adopt(&mut world, &audit);
         let differences = compare(&world.ledger, &audit);
@@ -328,7 +326,7 @@ fn an_unknown_address_on_a_node_is_withheld() {
 /// all its addresses. The control: it gets no tag while an address is withheld.
 #[test]
 fn an_accounted_eni_is_not_suspected_again() {
-    let (mut world, mut audit) = attached(restored_at(V10, |_, _| {}));
+    let (mut world, mut audit) = attached(restored_with(|_, _| {}));
     audit.enis.truncate(1);
     adopt(&mut world, &audit);
     assert_eq!(judge(&world.ledger, &audit).accounted, []);

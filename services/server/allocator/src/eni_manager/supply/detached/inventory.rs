@@ -8,7 +8,6 @@ use berth_cloud::budget::Level;
 use berth_domain::Ledger;
 use berth_domain::id::{EniId, VSwitchId};
 use berth_domain::row::{AddressState, Eni, EniKind, EniState, NO_NODE};
-use berth_domain::version::V9;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -65,12 +64,10 @@ pub(super) fn of(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Invent
         tight: BTreeSet::from_iter(errors.is_tight(NO_NODE, vswitch).then_some(vswitch)),
         bulk: BTreeSet::new(),
         member_creates: 0,
-        is_blocked: ledger.version() < V9
-            || ledger.cluster_row().is_released
+        is_blocked: ledger.cluster_row().is_released
             || !ledger.may_change(NO_NODE, None)
             || demand.is_paused(Scope::Node(NO_NODE)),
         keeps_all: errors.level() != Level::Normal,
-        version: ledger.version(),
         model: NodeEnis {
             enis,
             can_create,

@@ -158,8 +158,7 @@ fn parked_addresses_block_no_slot() {
     let mut node = node(1, 10, &[(0, 1)]);
     park(&mut node, 0);
     assert_eq!(plan_for(&node, &ruled(), 1), "detach 0");
-    node.version = berth_domain::version::V9;
-    assert_eq!(plan_for(&node, &ruled(), 1), "delete 0");
+
     node.model.can_park = false;
     assert_eq!(plan_for(&node, &ruled(), 1), "");
 }

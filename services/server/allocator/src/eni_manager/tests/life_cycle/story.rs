@@ -10,7 +10,7 @@ use berth_domain::apply::JUMP_MIN;
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::*;
-use berth_domain::version::ClusterVersion;
+use berth_domain::version::{ClusterVersion, V12};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::Session;
@@ -34,10 +34,15 @@ pub struct Story {
 
 impl Story {
     /// Everything up to the pod's ADD.
-    pub fn new(case: Case, version: ClusterVersion) -> Self {
+    pub fn new(case: Case) -> Self {
+        Self::at_version(case, V12)
+    }
+
+    /// The same at an older cluster version, which only a case without a pool can have.
+    pub fn at_version(case: Case, version: ClusterVersion) -> Self {
         let (play, address) = match case.mode {
             Some(mode) => (pooled_in(mode, 3), ip("10.2.0.9")),
-            None => (Play::new(), ip("10.0.0.9")),
+            None => (Play::at_version(version), ip("10.0.0.9")),
         };
         let mut story = Self {
             vswitch: play.view.vswitch_of(address).expect("there").id,
@@ -49,9 +54,6 @@ impl Story {
             operator: None,
             sweep: Sweep::default(),
         };
-        story.apply(Command::SetClusterVersion(SetClusterVersion {
-            to: version,
-        }));
         story.open_session();
         let ClaimName {
             cluster, namespace, ..

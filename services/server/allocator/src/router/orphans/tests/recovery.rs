@@ -4,7 +4,6 @@ use super::*;
 use berth_domain::apply::JUMP_MIN;
 use berth_domain::command::{ConfirmNode, Recover, Word};
 use berth_domain::row::RecoveryKind;
-use berth_domain::version::V10;
 
 /// Node n1 owes its report, and its Node is deleted.
 fn recovering(has_joined: bool) -> World {
@@ -12,7 +11,6 @@ fn recovering(has_joined: bool) -> World {
 }
 
 fn recover(mut world: World, has_joined: bool, ordered_by: &str) -> World {
-    world.apply(Command::SetClusterVersion(SetClusterVersion { to: V10 }));
     let mut register = register_node("n1", 0).command;
     if let Command::RegisterNode(register) = &mut register {
         register.joined = has_joined;
