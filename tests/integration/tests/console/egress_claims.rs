@@ -3,7 +3,6 @@
 use crate::world::*;
 use berth_testkit::berthctl;
 use berth_testkit::polling::wait_for;
-use berth_testkit::process::{Cluster, Setup};
 use serde_json::{Value, json};
 
 const NAME: &str = "shop/egress=partner";
@@ -110,24 +109,4 @@ fn an_import_names_the_command_for_the_settings() {
     copy.ctl(rest.split_once('`').expect(&report).0);
     assert_eq!(spec(&copy), spec(&world));
     assert!(!copy.ctl(&import).contains("claim set"));
-}
-
-/// Promise: below cluster version 12, a claim with exceptions is refused as a whole, and a claim without them is created.
-#[test]
-fn exceptions_need_cluster_version_12() {
-    let setup = Setup::default().flag("--hold-cluster-version", "11");
-    let cluster = Cluster::start_with(1, &setup).expect("a server");
-    let endpoints = cluster.endpoints();
-    wait_for("cluster version 11", || {
-        berthctl::run(&endpoints, "version show")["cluster_version"] == 11
-    });
-    berthctl::run(
-        &endpoints,
-        "vswitch create pods --zone a --cidr 10.0.3.0/24 --announce link",
-    );
-    let line = format!("{CREATE} --all-pods --except 203.0.113.7");
-    let said = berthctl::call(&endpoints, &Vec::from_iter(line.split(' '))).stderr;
-    assert!(said.contains("--except needs cluster version 12"), "{said}");
-    assert_eq!(berthctl::run(&endpoints, "claim list")["items"], json!([]));
-    berthctl::run(&endpoints, &format!("{CREATE} --all-pods"));
 }

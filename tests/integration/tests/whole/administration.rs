@@ -8,5 +8,5 @@ mod drill;
 mod files;
 mod fleet;
 mod force;
-mod repair;
+mod old_claims;
 mod unattended;

@@ -3,7 +3,7 @@
 //! One folder per release in `tests/golden`, named by it, and never changed:
 //!
 //! * `directory.tar.gz`, a stopped server's data, with what it must come to in `directory.txt` and `allocations.txt`;
-//! * `wire.bin`, the release's `descriptors.bin`, for `tolerance`;
+//! * of the previous release only, `wire.bin`, which is its `descriptors.bin`, for `tolerance`;
 //! * from 0.2.0 on, `backup.bin` and what the release says of it. `record.sh` has a release's programs write all but the wire;
 //! * from 0.9.0 on, `killed.tar.gz`, the folders of three servers that were killed under load, and
 //!   `answered.txt`, the addresses that they had given to pods. `record-killed.sh` writes both;
@@ -15,13 +15,12 @@ mod forms;
 mod holdings;
 mod killed;
 mod log;
-mod script;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The releases' folders.
-pub fn releases() -> Vec<PathBuf> {
+fn releases() -> Vec<PathBuf> {
     let all = std::fs::read_dir(home()).expect("this folder is read");
     let folders = all.map(|entry| entry.expect("an entry").path());
     let mut folders: Vec<PathBuf> = folders.filter(|path| path.is_dir()).collect();

@@ -1,8 +1,8 @@
-//! Programs of neighbouring releases speak with each other: two minor releases apart in either direction.
+//! Checks that programs of consecutive releases can talk to each other.
 //!
-//! A release keeps what the wire of the two before it means (`wire`). What that does for programs is shown by standing between them:
-//! a proxy shows each side the other as it would be if it were older, knowing only what the first release knew, or newer,
-//! with fields that nobody knows yet (`shape`).
+//! A release keeps the meaning of the previous release's messages (`wire`). To show what that does
+//! for programs, a proxy stands between them (`shape`). It makes each side look older, by dropping
+//! the fields that the previous release lacks, or newer, by adding fields that nobody knows yet.
 
 mod members;
 mod programs;

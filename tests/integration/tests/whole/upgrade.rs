@@ -1,7 +1,7 @@
 //! Three real servers go from one version to the next and back, one by one, under load.
 //!
 //! The next version is `berthd-planted`, told to apply one cluster version more than this release.
-//! To go from the last release to this one, put that `berthd` into a folder, and this one beside it as `berthd-planted`:
+//! To go from 0.9.0 to this release, put that `berthd` into a folder, and this one beside it as `berthd-planted`:
 //! `BERTH_BIN_DIR=FOLDER cargo test -p berth-integration --test whole upgrade:: -- --nocapture`
 
 mod load;
@@ -237,18 +237,8 @@ async fn the_older_one_is_turned_away(mut cluster: Cluster, now: u32, next: u32)
     let by_version = said.contains(&format!(
         "cluster version {next}, but this release supports 1 to {now}"
     )) && said.contains("run the same release as the other servers");
-    let by_version_as_released = said.contains(&format!(
-        "cluster version {next}, and this program applies 1 to {now}"
-    )) && said
-        .contains("start the program that the other members run");
-    // The first release stops earlier: it does not know the form of the directory.
-    let by_form = said.contains("has form 2; this program reads 1")
-        && said.contains("start the program that wrote it");
     let by_snapshot = said.contains(&format!(
         "cluster version {next}, but this berthd supports only 1 to {now}"
     )) && said.contains("run the same release as the other servers");
-    assert!(
-        by_version || by_version_as_released || by_snapshot || by_form,
-        "{said}"
-    );
+    assert!(by_version || by_snapshot, "{said}");
 }

@@ -1,8 +1,7 @@
 //! An IPClaim's field `egress`.
 
-use berth_proto::v1::{Claim, SetClusterVersionRequest, SetEgressClaimRequest};
+use berth_proto::v1::{Claim, SetEgressClaimRequest};
 use berth_testkit::polling::eventually;
-use berth_testkit::process::Setup;
 use serde_json::json;
 
 use crate::world::{Api, World, path};
@@ -56,11 +55,11 @@ async fn an_egress_claim_follows_its_object() {
     assert_eq!(spec().await, None);
 }
 
-/// Promise: an object with `except` is not applied below cluster version 12, and its status says why. From that version on, the ledger
-/// follows the list, also after a change outside Kubernetes. The operator leaves an egress claim alone that no object declares.
+/// Promise: the ledger follows an object's `except`, also after a change outside Kubernetes. The
+/// operator leaves an egress claim alone that no object declares.
 #[tokio::test(flavor = "multi_thread")]
-async fn exceptions_wait_for_their_cluster_version() {
-    let world = World::start_with(Setup::default().flag("--hold-cluster-version", "11")).await;
+async fn exceptions_follow_the_object() {
+    let world = World::start().await;
     let api = &world.api;
     let _operator = world.operator(&[]);
     let announced = json!({"spec": {"announce": "link"}});
@@ -86,18 +85,6 @@ async fn exceptions_wait_for_their_cluster_version() {
     assert!(refusal.contains("256"), "{refusal}");
 
     declare("192.0.2.10").expect("accepted");
-    let status = api.reason(CLAIM, "ClusterVersion").await.to_string();
-    assert!(status.contains("egress.except needs"), "{status}");
-    assert_eq!(world.claim("egress=partner").await, None);
-    let raise = SetClusterVersionRequest {
-        to: 12,
-        ..Default::default()
-    };
-    world
-        .berth
-        .set_cluster_version(raise)
-        .await
-        .expect("raised");
     let mut stored = await_except(&["192.0.2.10/32"]).await;
     let undeclared = world
         .berth

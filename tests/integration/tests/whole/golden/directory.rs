@@ -11,7 +11,6 @@ use berth_raft::options::Options as RaftOptions;
 use berth_raft::start::{self, Start};
 use berth_store::Directory;
 use berth_store::directory::Options as StoreOptions;
-use berth_testkit::polling::eventually;
 use berth_testkit::process::{Cluster, Setup};
 use berthd_replica::codec::{decode_group, encode_group};
 use berthd_replica::history::Progress;
@@ -27,7 +26,7 @@ const EXPECTED: &str = "directory.txt";
 /// What the release's server said that pods have, one address per line.
 const HELD: &str = "allocations.txt";
 
-/// Release 0.1.0 has its history in a database, which is converted and later removed.
+/// Release 0.1.0 has its history in a database, which is converted when it is opened.
 fn has_legacy_history(release: &Path) -> bool {
     let name = release.file_name().expect("a name").to_string_lossy();
     name.starts_with("0.1.0")
@@ -106,29 +105,11 @@ fn the_directory_of_every_release_comes_to_the_same() {
         );
         let (_folder, path) = unpacked(&release);
         assert_eq!(read(&path), golden, "{}", release.display());
-        if !has_legacy_history(&release) {
-            continue;
+        if has_legacy_history(&release) {
+            let identity = fs::read_to_string(path.join("identity")).expect("read");
+            assert!(identity.starts_with("berth-store 2\n") && !path.join("history").exists());
+            assert_eq!(read(&path), golden, "without the release's own history");
         }
-        let is_of_the_release = || {
-            fs::read_to_string(path.join("identity"))
-                .expect("read")
-                .starts_with("berth-store 1\n")
-        };
-        assert!(is_of_the_release() && path.join("history/db").exists());
-        let directory = Directory::open(
-            &path,
-            StoreOptions {
-                ballast_bytes: 0,
-                ..StoreOptions::default()
-            },
-        );
-        let (mut history, _) = directory
-            .and_then(|directory| directory.history())
-            .expect("it opens");
-        history.remove_legacy().expect("removed");
-        drop(history);
-        assert!(!is_of_the_release() && !path.join("history").exists());
-        assert_eq!(read(&path), golden, "without the release's own history");
     }
 }
 
@@ -193,7 +174,7 @@ fn new_pod() -> AllocateRequest {
 }
 
 /// Promise: this server starts on what a release left, has all of its allocations and holdings, and gives a new pod an address that
-/// nobody has. Once the cluster version has risen, it removes the release's own history.
+/// nobody has. It has raised the ledger to cluster version 12 before its first answer, and no further.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_goes_on_with_the_directory_of_every_release() {
     for release in sample(releases()) {
@@ -202,11 +183,13 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
             .on(&path)
             .flag("--cluster-version-hold-off-s", "3600");
         let started = move || Cluster::start_with(1, &setup).expect("it starts");
-        let mut cluster = tokio::task::spawn_blocking(started)
+        let cluster = tokio::task::spawn_blocking(started)
             .await
             .expect("no panic");
         drop(folder);
         let client = client(&cluster.endpoints());
+        let status = client.cluster_status(ClusterStatusRequest {}).await;
+        assert_eq!(status.expect("a status").cluster_version, 12);
         let before = held(&client).await;
         assert_eq!(before, held_in(&release));
         super::holdings::assert_agree_with_who_has(&client).await;
@@ -223,13 +206,5 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
         assert!(!new.is_empty() && new.is_disjoint(&before), "nobody had it");
         assert_eq!(after.len(), before.len() + new.len());
         assert!(after.is_superset(&before), "nobody lost one");
-        let legacy = cluster.members()[0].data().join("history");
-        let raise = SetClusterVersionRequest {
-            to: berth_domain::version::supported_versions().highest.0,
-            ..SetClusterVersionRequest::default()
-        };
-        assert_eq!(legacy.exists(), has_legacy_history(&release), "the control");
-        client.set_cluster_version(raise).await.expect("raised");
-        eventually("the old history is removed", async || !legacy.exists()).await;
     }
 }

@@ -1,30 +1,18 @@
 //! The golden log: one line per entry: its bytes, how many commands it does and how many are
 //! refused, then the revision, the chain and the ledger's digest after it. An empty line begins another cluster's log.
 
-use super::script::{CLUSTER, Script};
-use super::{hex, releases, releases_with};
+use super::{hex, releases_with};
 use berth_domain::id::{ClusterId, Revision};
 use berth_raft::state_machine::StateMachine;
-use berthd_replica::codec::encode_entry;
 use berthd_replica::history::Progress;
 use berthd_replica::machine::LedgerMachine;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The release whose entries [`Script::first_version`] says.
-const FIRST: &str = "0.1.0";
+/// The id of the cluster that wrote the logs.
+const CLUSTER: &str = "golden";
 const FILE: &str = "log.txt";
-
-/// As this program writes and applies it.
-fn of_this_program() -> String {
-    let mut machine = machine();
-    let entries = Script::first_version();
-    let lines = (1..)
-        .zip(&entries)
-        .map(|(index, entry)| line(&mut machine, index, &encode_entry(entry)));
-    lines.map(|line| line + "\n").collect()
-}
 
 fn read(folder: &Path) -> String {
     fs::read_to_string(folder.join(FILE)).expect("the release has a log")
@@ -87,22 +75,10 @@ fn the_log_of_every_release_comes_to_the_same() {
 /// Promise: the control: one address that is another in one entry is noticed at that entry.
 #[test]
 fn another_entry_comes_to_something_else() {
-    let log = of_this_program();
+    let log = read(&releases_with(FILE)[0]);
     // Addresses are bytes in it.
     let (was, is) = (hex(&[10, 1, 0, 5]), hex(&[10, 1, 0, 4]));
     let line = log.lines().position(|line| line.contains(&was));
     let line = line.expect("the address is in the log") + 1;
     assert_eq!(differs(&log.replacen(&was, &is, 1)), Some(line));
-}
-
-/// Promise: what the first release said is still written with the same bytes, so that a member of it reads what this one
-/// writes at its version.
-#[test]
-fn the_first_version_keeps_its_bytes() {
-    let folder = releases().into_iter().find(|path| path.ends_with(FIRST));
-    let golden = read(&folder.expect("the first release is kept"));
-    assert!(
-        golden == of_this_program(),
-        "the bytes or what they come to have changed"
-    );
 }

@@ -73,10 +73,10 @@ fn allocate(number: u32) -> AllocateRequest {
     }
 }
 
-/// Promise: a member of the first release that is kept, by what it says and understands, takes part in everything.
+/// Promise: a member of the previous release, by what it says and understands, takes part in everything.
 #[test]
 fn beside_older_ones() {
-    a_life(Shape::of_the_first_release());
+    a_life(Shape::of_the_previous_release());
 }
 
 /// Promise: members that say more than this release understands take part, and it beside them.

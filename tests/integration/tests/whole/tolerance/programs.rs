@@ -135,10 +135,10 @@ fn is_part_of(part: &Value, whole: &Value) -> bool {
     }
 }
 
-/// Promise: shim and `berthctl` work with a server that is as old as the first release that is kept.
+/// Promise: shim and `berthctl` work with a server of the previous release.
 #[test]
 fn with_an_older_one() {
-    a_day(Shape::of_the_first_release());
+    a_day(Shape::of_the_previous_release());
 }
 
 /// Promise: they work with a server that sends what they do not know, and it with them.

@@ -20,6 +20,8 @@ pub enum Shape {
 /// What is done with one message.
 pub type Reshape = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
 
+const PREVIOUS_RELEASE: &str = "0.9.0";
+
 /// Fields beyond every number that is used: a number, and some bytes.
 const UNKNOWN: &[u8] = &[
     0xf8, 0xe1, 0x09, 0x07, 0x82, 0xe2, 0x09, 0x03, b'n', b'e', b'w',
@@ -28,9 +30,8 @@ const UNKNOWN: &[u8] = &[
 // === impl Shape ===
 
 impl Shape {
-    /// As the oldest release that is kept.
-    pub fn of_the_first_release() -> Self {
-        Self::Older(pool("0.1.0"))
+    pub fn of_the_previous_release() -> Self {
+        Self::Older(previous_wire())
     }
 
     /// For requests and answers of a method ("/berth.v1.Allocator/Allocate"); none = that release does not have it.
@@ -54,10 +55,10 @@ impl Shape {
     }
 }
 
-/// A release's wire.
-pub fn pool(release: &str) -> DescriptorPool {
+/// Returns the protobuf descriptors of the previous release.
+pub fn previous_wire() -> DescriptorPool {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
-    let file = golden.join(release).join("wire.bin");
+    let file = golden.join(PREVIOUS_RELEASE).join("wire.bin");
     let bytes = std::fs::read(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     DescriptorPool::decode(&bytes[..]).expect("descriptors")
 }

@@ -1,6 +1,6 @@
 //! What the wire of an older release means.
 
-use super::shape::pool;
+use super::shape::previous_wire;
 use berth_proto::DESCRIPTORS;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorSet;
@@ -109,17 +109,10 @@ fn present() -> DescriptorPool {
     DescriptorPool::decode(DESCRIPTORS).expect("descriptors")
 }
 
-/// Promise: every method, field and number of the releases that may still be met means what it meant.
+/// Promise: every method, field and number of the previous release means what it meant.
 #[test]
 fn the_wire_keeps_its_meaning() {
-    for folder in crate::golden::releases() {
-        let release = folder.file_name().expect("a name").to_string_lossy();
-        assert_eq!(
-            changes(&pool(&release), &present()),
-            Vec::<String>::new(),
-            "{release}"
-        );
-    }
+    assert_eq!(changes(&previous_wire(), &present()), Vec::<String>::new());
 }
 
 /// Negative control: a method, a message, a field, its type, its list and a number that change are each found.
@@ -141,10 +134,10 @@ fn a_changed_meaning_is_found() {
     let broken = DescriptorPool::decode(&bytes[..]).expect("descriptors");
     let found = changes(&present(), &broken);
     assert_eq!(found.len(), 4, "{found:#?}");
-    // What came after a release is no change of it.
-    assert_eq!(changes(&pool("0.1.0"), &present()), Vec::<String>::new());
+    // What came after the previous release would be missing in the other direction.
+
     assert!(
-        !changes(&present(), &pool("0.1.0")).is_empty(),
+        !changes(&present(), &previous_wire()).is_empty(),
         "nothing has come since"
     );
 }
