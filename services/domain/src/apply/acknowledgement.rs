@@ -65,7 +65,7 @@ fn deletion(row: &Arc<Acknowledgement>) -> Change {
 mod tests {
     use super::{Acknowledge, Acknowledgement, ENDED_MAX, ROWS_MAX, Refusal};
     use crate::Ledger;
-    use crate::apply::testing::{World, name, newest};
+    use crate::apply::testing::{World, name};
     use crate::command::Command;
     use crate::id::{FindingId, Principal, Reason};
 

@@ -16,7 +16,6 @@ mod tests {
     use crate::apply::testing::*;
     use crate::command::{Command, SetNodeUid};
     use crate::id::NodeUid;
-    use crate::outcome::Refusal;
 
     /// Promise: a uid is written once, and outlives a new registration and a snapshot.
     #[test]

@@ -117,7 +117,14 @@ stored! {
     }
 }
 
-impl Tag {}
+impl Tag {
+    /// Returns true if the key and value are printable ASCII without spaces. Only such tags are
+    /// allowed on ENIs.
+    pub fn is_plain(&self) -> bool {
+        let mut bytes = self.key.as_bytes().iter().chain(self.value.as_bytes());
+        bytes.all(u8::is_ascii_graphic)
+    }
+}
 
 impl Reservation {
     /// Describes the reservation for users, as in "reserved for network-team (load balancers)".

@@ -1,8 +1,6 @@
 //! berthctl's commands for egress claims, on a real server. No agent runs, so no node has ports.
 
 use crate::world::*;
-use berth_testkit::berthctl;
-use berth_testkit::polling::wait_for;
 use serde_json::{Value, json};
 
 const NAME: &str = "shop/egress=partner";

@@ -2,7 +2,6 @@ use crate::Ledger;
 use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
-use crate::outcome::Refusal;
 use crate::row::{Announce, LabelSelector, Outside, PodNetworkingSpec, PodSelector};
 use crate::version::{V10, V11};
 

@@ -2,7 +2,7 @@ use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
 use crate::lending::{Pods, pods_needing_leader};
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::Outcome;
 use crate::row::*;
 use crate::version::{ClusterVersion, V11};
 

@@ -2,7 +2,6 @@ use crate::Ledger;
 use crate::apply::testing::*;
 use crate::command::{Command, RemoveNode, SetNodeCertificate, SetRevoked};
 use crate::id::*;
-use crate::outcome::Refusal;
 use crate::row::Certificate;
 
 const LIFETIME_MS: u64 = 1_000_000;

@@ -2,7 +2,6 @@ use crate::address::{AddressRange, NetworkKind};
 use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
-use crate::outcome::Refusal;
 use crate::row::{Announce, NodeEndpoint, Outside};
 use crate::version::V10;
 use crate::{Ledger, lending};

@@ -3,7 +3,6 @@ use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
 use crate::invariant::steps_allowed;
-use crate::outcome::Refusal;
 use crate::row::{AddressState, EniKind, EniState, NO_NODE, OnEni, Policy, RecoveryKind};
 use crate::version::{ClusterVersion, V8, V9};
 

@@ -6,7 +6,7 @@ use crate::command::{
 };
 use crate::event::{Chain, EventGroup};
 use crate::id::{ClaimId, ClusterId, ClusterName, PodName, Revision, VSwitchId};
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::Outcome;
 use crate::row::{AddressState, Policy};
 use crate::version::{ClusterVersion, V1, V2, V4, V5, V12, V13, supported_versions};
 use crate::{Ledger, invariant};

@@ -3,7 +3,6 @@ use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
 use crate::ledger::Chunk;
-use crate::outcome::Refusal;
 use crate::row::{NetworkRanges, Policy, Reservation, Tag};
 use crate::version::{V5, V6};
 use crate::{Ledger, invariant};

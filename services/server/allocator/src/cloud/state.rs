@@ -367,7 +367,7 @@ impl CloudState {
         self.failing_lists.forget_expired(now_ms);
         self.audit(now_ms, troubles);
         self.take_inventory(now_ms);
-        self.repair(now_ms, troubles, out);
+        self.repair(now_ms, troubles);
         self.ask_types(now_ms);
         self.ask_groups(now_ms);
         self.survey(now_ms);

@@ -193,7 +193,7 @@ pub(super) fn decide(
 ) -> Decision {
     let bound = allocations
         .get(&add.key)
-        .or_else(|| interfaces::allocation_made_ahead(add, allocations, world));
+        .or_else(|| interfaces::allocation_made_ahead(add, allocations));
     if let Some(allocation) = bound.filter(|allocation| allocation.boot == add.request.boot) {
         return match interfaces::check_allocation_made_ahead(add, allocation, world) {
             Ok(()) => Decision::Bind(repeat_allocation(allocation)),

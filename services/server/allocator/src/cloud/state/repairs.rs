@@ -132,12 +132,7 @@ impl CloudState {
     }
 
     /// Queues the API calls for the repairs that are due.
-    pub(super) fn repair(
-        &mut self,
-        now_ms: u64,
-        troubles: &mut CloudErrors,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(super) fn repair(&mut self, now_ms: u64, troubles: &mut CloudErrors) {
         for ((number, repair), due_ms) in std::mem::take(&mut self.repairs.due) {
             let Some(eni) = self.enis.get(&number).cloned() else {
                 continue;

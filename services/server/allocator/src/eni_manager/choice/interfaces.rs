@@ -114,7 +114,6 @@ pub(in crate::eni_manager) fn is_same_interface(
 pub(super) fn allocation_made_ahead<'a>(
     add: &Add,
     allocations: &'a Allocations,
-    world: &World<'_>,
 ) -> Option<&'a Arc<Allocation>> {
     // The runtime sets up the cluster network first, so that interface is never allocated in
     // advance.

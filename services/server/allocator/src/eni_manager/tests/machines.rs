@@ -1,7 +1,6 @@
 //! Reboots, namesakes and replacements of a node without an agent.
 
 use super::world::*;
-use berth_domain::command::Command;
 use berth_domain::id::{BootId, MachineId, NodeId};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Release};

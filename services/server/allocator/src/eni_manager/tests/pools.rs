@@ -2,7 +2,6 @@
 
 use super::world::Play;
 use crate::eni_manager::state::Effect;
-use crate::eni_model::{NodeSpec, Requirements};
 use crate::term::CloudErrors;
 use berth_domain::address::NetworkKind;
 use berth_domain::capacity::NodeMode;
