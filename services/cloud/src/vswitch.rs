@@ -1,6 +1,7 @@
 //! vSwitches, instances and security groups, as the cloud API describes them.
 
 use crate::id::*;
+use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CloudVSwitch {
@@ -25,8 +26,36 @@ pub struct Instance {
     pub vpc: Option<VpcId>,
     /// The security groups of the instance's primary ENI.
     pub security_groups: Vec<SecurityGroupId>,
-    /// The instance's status in the cloud API, such as `Running` or `Stopped`.
-    pub status: String,
+    pub status: InstanceStatus,
+}
+
+/// An instance's status in the cloud API.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InstanceStatus {
+    Running,
+    Stopped,
+    /// Any other status, such as `Stopping`, in the cloud's spelling.
+    Other(String),
+}
+
+impl From<&str> for InstanceStatus {
+    fn from(text: &str) -> Self {
+        match text {
+            "Running" => Self::Running,
+            "Stopped" => Self::Stopped,
+            other => Self::Other(other.to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for InstanceStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Running => "Running",
+            Self::Stopped => "Stopped",
+            Self::Other(text) => text,
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

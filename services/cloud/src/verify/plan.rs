@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::id::{CloudVSwitchId, EniId, InstanceId, SecurityGroupId};
 use crate::instance_type::InstanceTypeFacts;
 use crate::preflight::{self, Question};
-use crate::vswitch::{CloudVSwitch, Instance};
+use crate::vswitch::{CloudVSwitch, Instance, InstanceStatus};
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -166,7 +166,7 @@ impl From<Error> for Refusal {
 }
 
 fn check_spare(Instance { id, status, .. }: &Instance, attached: &[Eni]) -> Result<(), Refusal> {
-    if status != "Running" {
+    if *status != InstanceStatus::Running {
         return Err(Refusal(format!(
             "instance {id} is {status}; start it, or use another"
         )));

@@ -32,6 +32,7 @@ use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClaimName, MachineId, NodeName};
 use berth_domain::lending::VM_POD_PREFIX;
 use berth_domain::row::{Allocation, ClaimState, Fencing, Node};
+use berth_domain::workload::WorkloadKind;
 use berth_proto::v1::NodeFact;
 use berthd_facts::{Facts, Kubelet, Lookup, NodeGone};
 use berthd_replica::planted::{self, Planted};
@@ -602,7 +603,8 @@ pub fn has_left(facts: &Facts, row: &Allocation) -> bool {
         Lookup::Gone(_) => is_pod,
         Lookup::Known(fact, _) => {
             is_pod && (fact.uid != pod.uid.as_str() || fact.no_address)
-                || fact.owner.starts_with("DaemonSet/") && row.claim.is_none()
+                || WorkloadKind::of(&fact.owner) == Some(WorkloadKind::DaemonSet)
+                    && row.claim.is_none()
         }
         Lookup::NoSource | Lookup::Missing(_) => false,
     }

@@ -2,7 +2,7 @@
 
 use super::{MEMBERS, View};
 use berth_proto::v1::admin_client::AdminClient;
-use berth_proto::v1::{ClusterStatusRequest, TransferLeadershipRequest};
+use berth_proto::v1::{ClusterStatusRequest, MemberRole, TransferLeadershipRequest};
 use berth_testkit::namespace::{Namespace, apart};
 use berth_testkit::shell::{run, try_run};
 use rustix::process::{Pid, Signal, kill_process};
@@ -144,7 +144,7 @@ pub(super) async fn view(number: usize) -> Option<View> {
     let votes = status.members.iter();
     Some(View {
         votes: votes
-            .map(|member| (member.id, member.role == "voter"))
+            .map(|member| (member.id, member.role() == MemberRole::Voter))
             .collect(),
         registered: status
             .members

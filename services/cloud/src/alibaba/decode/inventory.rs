@@ -65,7 +65,7 @@ fn instance(document: InstanceDocument) -> Result<Instance, Unreadable> {
         zone: required("ZoneId", document.zone_id, ZoneId::new)?,
         vpc: optional("VpcId", vpc, VpcId::new)?,
         security_groups: groups.collect::<Result<_, _>>()?,
-        status: document.status.unwrap_or_default(),
+        status: document.status.unwrap_or_default().as_str().into(),
     })
 }
 

@@ -13,7 +13,6 @@ mod kind;
 use adoption::unknown_on;
 pub use adoption::{Adoptions, adoption, unknown_addresses};
 pub use inventory::Inventory;
-pub(super) use inventory::STOPPED;
 pub(crate) use judge::judge;
 pub use judge::{AuditOutcome, Harm, is_address_unused};
 pub use kind::Kind;

@@ -14,6 +14,26 @@ use berth_domain::workload::renames_pods;
 use berth_proto::v1::Failover;
 use berthd_facts::Lookup;
 
+/// The kinds of pod owners that differ in how they replace a pod whose node has died.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Controller {
+    /// The pod has no owner, or one that keeps it on its node.
+    NodeBound,
+    StatefulSet,
+    Other,
+}
+
+impl Controller {
+    /// Parses an owner of the form "KIND/NAME" or "KIND.GROUP/NAME".
+    fn of(owner: &str) -> Self {
+        match owner.split(['/', '.']).next() {
+            Some("" | "DaemonSet" | "Node") => Self::NodeBound,
+            Some("StatefulSet") => Self::StatefulSet,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// The allocation that currently holds a claim, and its node.
 #[derive(Clone, Copy)]
 struct Holder<'a> {
@@ -294,8 +314,8 @@ impl<'a> Judge<'a> {
             }
         };
         let is_renamed = owner.is_some_and(renames_pods);
-        let kind = owner.and_then(|owner| owner.split(['/', '.']).next());
-        if matches!(kind, Some("" | "DaemonSet" | "Node")) {
+        let controller = owner.map(Controller::of);
+        if controller == Some(Controller::NodeBound) {
             Err(Obstacle::new(
                 "no controller replaces the pod on another node",
                 "run it as a Deployment",
@@ -305,7 +325,10 @@ impl<'a> Judge<'a> {
                 "the next pod has another name",
                 "use the annotation berth.io/address, or a claim template",
             ))
-        } else if kind == Some("StatefulSet") || name.pod().is_some() || name.has_owner() {
+        } else if controller == Some(Controller::StatefulSet)
+            || name.pod().is_some()
+            || name.has_owner()
+        {
             Err(Obstacle::new(
                 "Kubernetes replaces this kind of pod only after its deletion, which a dead node never confirms",
                 USE_TAINT,

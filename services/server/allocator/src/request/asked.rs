@@ -10,6 +10,7 @@ use berth_domain::outcome::Refusal;
 use berth_domain::row::{
     Allocation, AllocationType, ClaimTemplate, PodNetworking, Policy, VSwitch,
 };
+use berth_domain::workload::WorkloadKind;
 use berthd_facts::annotations::addresses::AddressList;
 use berthd_facts::annotations::{
     self, ADDRESS_ANNOTATION, CLAIM_ANNOTATION, InterfaceAnnotation, OTHER_ZONE_ANNOTATION,
@@ -70,7 +71,9 @@ impl Asked {
             policy,
             may_change_zone: reader.may_change_zone(),
         };
-        if asked.needs_stateful_set && !pod.named.fact.owner.starts_with("StatefulSet/") {
+        if asked.needs_stateful_set
+            && WorkloadKind::of(&pod.named.fact.owner) != Some(WorkloadKind::StatefulSet)
+        {
             let reason =
                 "scale-down works only for pods of a StatefulSet; use keep, delete or ttl=10m";
             asked.policy = Part::invalid(STATIC_ANNOTATION, reason.into());

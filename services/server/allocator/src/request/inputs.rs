@@ -7,7 +7,7 @@ use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName, ClusterName, Namespace, PodName};
 use berth_domain::pod_networking::resolve;
 use berth_domain::row::{Allocation, Claim, ClaimState, ClaimTemplate, PodNetworking, VSwitch};
-use berth_domain::workload::stateful_set_of;
+use berth_domain::workload::{WorkloadKind, stateful_set_of};
 use berthd_facts::annotations::{self, InterfaceAnnotation, Link, peers};
 use berthd_facts::{Facts, NamedPod, PodFact};
 use std::net::IpAddr;
@@ -140,8 +140,9 @@ impl Pod {
     /// the name has no ordinal, or the pod has another kind of owner.
     pub(crate) fn stateful_set(&self) -> Option<(String, u32)> {
         let owner = &self.named.fact.owner;
-        stateful_set_of(&self.named.name)
-            .filter(|_| owner.is_empty() || owner.starts_with("StatefulSet/"))
+        stateful_set_of(&self.named.name).filter(|_| {
+            owner.is_empty() || WorkloadKind::of(owner) == Some(WorkloadKind::StatefulSet)
+        })
     }
 
     /// Returns the PodNetworking rule that applies to the pod, if any.

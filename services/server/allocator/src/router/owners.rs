@@ -4,6 +4,7 @@
 
 use berth_domain::command::NoteOwners;
 use berth_domain::row::Allocation;
+use berth_domain::workload::WorkloadKind;
 use berthd_facts::Facts;
 use berthd_replica::history::holdings::is_misleading;
 
@@ -23,7 +24,7 @@ pub(super) fn late_note(row: &Allocation, facts: &Facts) -> Option<NoteOwners> {
         && row
             .owners
             .as_ref()
-            .is_some_and(|known| !known.as_str().starts_with("Job/"))
+            .is_some_and(|known| WorkloadKind::of(known.as_str()) != Some(WorkloadKind::Job))
     {
         return None;
     }

@@ -383,8 +383,8 @@ async fn read(
             let claim = admin.get_claim(request).await?.into_inner();
             Answer::Claim {
                 revision: claim.revision,
+                bound: claim.state() == ClaimState::Bound,
                 addresses: claim.addresses,
-                bound: claim.state == "bound",
             }
         }
         Read::VSwitch { name } => {

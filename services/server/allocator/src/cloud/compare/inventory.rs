@@ -3,15 +3,12 @@
 
 use super::{Audit, Difference, Kind, of_resource};
 use berth_cloud::id::{InstanceId, VpcId};
-use berth_cloud::vswitch::{CloudVSwitch, Instance, SecurityGroup as CloudGroup};
+use berth_cloud::vswitch::{CloudVSwitch, Instance, InstanceStatus, SecurityGroup as CloudGroup};
 use berth_domain::Ledger;
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::id::{SecurityGroup, VSwitchId};
 use berth_domain::row::{Node, VSwitch};
 use std::collections::BTreeMap;
-
-/// The status that the cloud API reports for a stopped instance.
-pub(in crate::cloud) const STOPPED: &str = "Stopped";
 
 /// The cloud's latest descriptions of vSwitches, instances and security groups, keyed by cloud ID.
 /// A value of `None` means that the cloud did not list the resource. A missing entry means that the
@@ -28,7 +25,7 @@ pub struct Inventory {
 
 impl Inventory {
     pub(crate) fn is_stopped(&self, id: &InstanceId) -> bool {
-        matches!(self.instances.get(id.as_str()), Some(Some(instance)) if instance.status == STOPPED)
+        matches!(self.instances.get(id.as_str()), Some(Some(instance)) if instance.status == InstanceStatus::Stopped)
     }
 
     /// Returns true if none of the nodes' instances is in this VPC. Returns false until the VPC of

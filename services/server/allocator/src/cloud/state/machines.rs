@@ -3,7 +3,6 @@
 //! that the old pod is gone, regardless of what the node last reported.
 
 use super::{CloudRequest, CloudState, Effect, NO_OWNER};
-use crate::cloud::compare::STOPPED;
 use crate::term::{CloudErrors, Holder};
 use berth_cloud::budget::Lane;
 use berth_cloud::conductor::SETTLE_MS;
@@ -11,6 +10,7 @@ use berth_cloud::eni::Eni;
 use berth_cloud::error::Error;
 use berth_cloud::id::InstanceId;
 use berth_cloud::reply::{Body, Reply};
+use berth_cloud::vswitch::InstanceStatus;
 use berth_domain::id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -145,7 +145,7 @@ impl CloudState {
                 continue;
             }
             let listed = shown.iter().find(|listed| listed.id == *instance);
-            let is_off = listed.is_none_or(|listed| listed.status == STOPPED);
+            let is_off = listed.is_none_or(|listed| listed.status == InstanceStatus::Stopped);
             waits.off = is_off.then_some(Off {
                 first_ms: waits.off.map_or(checking.began_ms, |off| off.first_ms),
                 last_ms: checking.began_ms,

@@ -8,6 +8,7 @@ use crate::eni_manager::work::Add;
 use crate::hand_over::no_surge_command;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{Allocation, ClaimState};
+use berth_domain::workload::WorkloadKind;
 use berthd_facts::annotations::addresses::AddressList;
 use berthd_facts::{Kubelet, Lookup, PodFact};
 use berthd_replica::failure::Failure;
@@ -117,7 +118,7 @@ fn deadlock_advice(
     world: &World<'_>,
 ) -> Option<String> {
     let workload = add.pod_request.fact.as_ref()?.workload();
-    let (kind, name) = workload
+    let (_, name) = workload
         .split_once('/')
         .filter(|_| workload == holder.workload())?;
     let namespace = &add.request.pod.namespace;
@@ -128,17 +129,17 @@ fn deadlock_advice(
             "{workload} has {replicas} replicas, but static addresses for {addresses}: scale it down, or give each replica a slot of a claim template"
         ));
     }
-    let remedy = match kind {
-        "Deployment" => format!(
+    let remedy = match WorkloadKind::of(workload) {
+        Some(WorkloadKind::Deployment) => format!(
             "set maxSurge: 0 with maxUnavailable: 1: `{}`",
             no_surge_command(namespace.as_str(), name)
         ),
-        "CronJob" => {
+        Some(WorkloadKind::CronJob) => {
             return Some(format!(
                 "An earlier run of {workload} has not ended: set its concurrencyPolicy to Forbid or Replace"
             ));
         }
-        "Job" | "StatefulSet" => return None,
+        Some(WorkloadKind::Job | WorkloadKind::StatefulSet) => return None,
         _ => "let it end old pods first, with maxSurge: 0".to_owned(),
     };
     Some(format!(

@@ -2,7 +2,7 @@
 //! from the pod's owners. If no owners were recorded, it is guessed from the pod's name.
 
 use berth_domain::id::Owners;
-use berth_domain::workload::{cron_job_of, split};
+use berth_domain::workload::{WorkloadKind, cron_job_of, split};
 
 /// The characters that Kubernetes uses for generated name suffixes and template hashes. There are
 /// no vowels, so that they never spell words.
@@ -106,8 +106,8 @@ fn guessed_names(pod: &str) -> impl Iterator<Item = &str> {
 /// Returns all names by which a workload filter can find this pod. These are the names of its
 /// recorded owners, plus the name of a ReplicaSet or CronJob that can be inferred from them.
 fn owner_names<'a>(pod: &'a str, owners: &'a Owners) -> impl Iterator<Item = &'a str> {
-    let implied = match split(owners.workload()) {
-        ("Deployment", _) => pod.rsplit_once('-').map(|(set, _)| set),
+    let implied = match WorkloadKind::of(owners.workload()) {
+        Some(WorkloadKind::Deployment) => pod.rsplit_once('-').map(|(set, _)| set),
         _ => cron_job_of(owners.workload()),
     };
     owners.iter().map(|owner| split(owner).1).chain(implied)
