@@ -3,8 +3,8 @@
 //!
 //! Each process has one router, which lives across leader terms. When this server becomes the
 //! leader and has applied an entry of its new term, the router starts the other actors. It stops
-//! them when the term ends. If the ledger is new or below [`LOWEST_SERVED`], the router first raises
-//! its cluster version, so the actors never see an older ledger.
+//! them when the term ends. If the ledger is new or below [`LOWEST_SERVED`], the router first
+//! raises its cluster version, so the actors never see an older ledger.
 //!
 //! All raft events pass through the router. This ensures that an actor always receives a ledger
 //! change before the result of the proposal that caused it.
@@ -560,7 +560,8 @@ impl Handler<Turn> for Router {
 
 impl Handler<FirstVersionSettled> for Router {
     fn handle(&mut self, settled: FirstVersionSettled, context: &mut Context<Self>) {
-        // If the raise has failed, the next snapshot shows the old version, and it is proposed again.
+        // If the raise has failed, the next snapshot shows the old version, and it is proposed
+        // again.
         self.ask_for_start_later(settled.number, context);
     }
 }

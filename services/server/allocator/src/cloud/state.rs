@@ -451,8 +451,8 @@ impl CloudState {
         self.queued.insert(ticket, request);
     }
 
-    /// Proposes a command that records an observation about the cloud in the ledger. If the proposal
-    /// is lost, the next audit repeats it.
+    /// Proposes a command that records an observation about the cloud in the ledger. If the
+    /// proposal is lost, the next audit repeats it.
     fn propose_note(&self, note: NoteCloud, out: &mut Vec<Effect>) {
         out.push(Effect::propose(Command::NoteCloud(note), JobId(0)));
     }

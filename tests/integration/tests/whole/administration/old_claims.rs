@@ -1,5 +1,5 @@
-//! Claims that were stored before cluster version 8. Their rows do not record whether a pod has used
-//! them, so either the history or `berthctl check --repair` has to end them.
+//! Claims that were stored before cluster version 8. Their rows do not record whether a pod has
+//! used them, so either the history or `berthctl check --repair` has to end them.
 
 mod old_data;
 

@@ -174,7 +174,8 @@ fn new_pod() -> AllocateRequest {
 }
 
 /// Promise: this server starts on what a release left, has all of its allocations and holdings, and gives a new pod an address that
-/// nobody has. It has raised the ledger to cluster version 12 before its first answer, and no further.
+/// nobody has. It has raised the ledger to cluster version 12 before its first answer, and no
+/// further.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_goes_on_with_the_directory_of_every_release() {
     for release in sample(releases()) {
