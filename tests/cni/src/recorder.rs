@@ -55,8 +55,6 @@ pub struct Behaviour {
     pub fails_renewals: bool,
     /// The session ends as the next ADD arrives. At any earlier moment, a renewal could tell the agent first.
     pub ends_session_at_add: bool,
-    /// As a server of an older release, which knows no sessions.
-    pub is_older: bool,
     /// The container whose DELs are denied, whoever sends them; "" = none.
     pub denies: &'static str,
 }
@@ -101,7 +99,6 @@ impl Default for Behaviour {
             holds_adds: false,
             fails_renewals: false,
             ends_session_at_add: false,
-            is_older: false,
             denies: "",
         }
     }

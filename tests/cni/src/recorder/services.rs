@@ -193,9 +193,6 @@ impl Sessions for Services {
         let said = request.fenced_revision;
         let is_ending = request.long_lease;
         let (mut state, revision) = self.hear(Heard::Open(request));
-        if state.behaviour.is_older {
-            return Err(Status::unimplemented(""));
-        }
         state.followed = state.followed.max(said);
         Ok(Response::new(OpenSessionResponse {
             epoch: state.epoch,

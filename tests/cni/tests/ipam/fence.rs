@@ -20,7 +20,6 @@ const FENCED: Behaviour = Behaviour {
     holds_adds: false,
     fails_renewals: false,
     ends_session_at_add: false,
-    is_older: false,
     denies: "",
 };
 

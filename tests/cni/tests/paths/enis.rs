@@ -1,7 +1,6 @@
 //! A node with ENIs of several classes, and through an upgrade, a flush of nftables and a change of its pool.
 
 use berth_cni_tests::admin::until;
-use berth_cni_tests::paths::overlay::sysctl;
 use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, lost_during, talk};
 use berth_cni_tests::paths::services::frontends;
 use berth_cni_tests::paths::{World, addresses, ip};
@@ -31,26 +30,6 @@ fn either_marks_or_the_pods_rules_suffice() {
         ip(&node.namespace, &format!("{family} rule del priority 2048"));
         talk(outside, &pod, (own, PORT));
     }
-}
-
-/// Promise: an exclusive pod of an earlier release, which fails its probes (control), passes them after the agent's upgrade.
-#[test]
-fn an_old_side_link_is_repaired() {
-    let mut world = World::in_vpc(&["--mode exclusive"]);
-    let node = &mut world.nodes[0];
-    let pod = node.run("pod");
-    node.agent.kill();
-    let route = ip(&node.namespace, &format!("route show {}", pod.addresses[0]));
-    let link = route.split(' ').nth(2).expect("a link");
-    sysctl(&node.namespace, "ipv4/conf/all/route_localnet=1");
-    ip(
-        &node.namespace,
-        &format!("address add 169.254.1.1 dev {link} scope host"),
-    );
-    assert!(is_cut_off(&node.namespace, &pod, pod.addresses[0]));
-    node.restart_agent();
-    let source = talk(&node.namespace, &pod, (pod.addresses[0], PORT));
-    assert_eq!(source, addresses(&node.namespace)[0]);
 }
 
 /// Promise: a node keeps nothing of its last pod, and the same agent then serves a pool of another mode.

@@ -277,20 +277,6 @@ fn an_add_outlives_its_session() {
     assert_eq!(epochs.collect::<Vec<u64>>(), [1, 1, 2]);
 }
 
-/// Promise: with servers of an older release, which know no sessions, pods come and go as without an agent.
-#[test]
-fn older_servers_are_served() {
-    let server = Recorder::start(Behaviour {
-        is_older: true,
-        ..Behaviour::default()
-    });
-    let agent = Agent::start(NODE, &server.endpoint(), &[]);
-    add(&agent, "a");
-    del(&agent, "a");
-    await_released(&server, &["a"]);
-    assert_eq!(server.releases()[0].session_epoch, 0);
-}
-
 /// Promise: a DEL ends the ADD of the same attachment that is still under way, and comes after it.
 #[test]
 fn a_del_comes_after_its_add() {

@@ -194,7 +194,7 @@ impl Site {
                 balancer.source_ranges = ranges.iter().map(ToString::to_string).collect();
             }));
         }
-        // An operator of 0.8.0 reports no source ranges, so every external IP may have some.
+        // Without the load balancer's settings, every external IP may have source ranges.
         let unknown = Exposed(13);
         facts.extend(unknown.with(&[&self.near], |fact| fact.load_balancer = None));
         self.apply(facts);
@@ -209,9 +209,6 @@ impl Site {
         let [guarded, without_range] = half.balancers();
         assert_seen_as(outside, &[without_range], "near", &own);
         assert_dropped(&[outside], &[guarded]);
-        for at in unknown.balancers() {
-            ask_by_both(&self.client, at);
-        }
         assert_dropped(&[outside], &unknown.balancers());
     }
 

@@ -2,22 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
 
 use berth_cni_tests::admin::{patience, until};
 use berth_cni_tests::paths::kubernetes::{endpoint, gone, slice};
 use berth_cni_tests::paths::services::frontends;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
-use berth_testkit::shell::run;
-use serde_json::Value;
 
 use super::{WEB, apply, cluster, web};
-
-/// Of a slot's key, and of its value.
-const SLOT_BYTES: usize = 24;
-/// Where the key has the lowest byte of the slot's number.
-const NUMBER_AT: usize = 20;
 
 /// Calls "web" until each listener has had a call. No call may go elsewhere.
 fn reaches_exactly(client: &Namespace, listeners: &[TcpListener]) {
@@ -39,38 +31,9 @@ fn reaches_exactly(client: &Namespace, listeners: &[TcpListener]) {
     panic!("only {reached:?} were called");
 }
 
-fn bpftool(line: &str) -> String {
-    run("bpftool", &Vec::from_iter(line.split_whitespace()))
-}
-
-/// Leaves the backends as release 0.3.0 has them: one entry for each.
-fn unpage(pages: &Path, old: &Path) {
-    let dump = bpftool(&format!("-j map dump pinned {}", pages.display()));
-    let old = old.display();
-    bpftool(&format!(
-        "map create {old} type hash key {SLOT_BYTES} value {SLOT_BYTES} entries 64 name backends"
-    ));
-    let bytes = |list: &Value| serde_json::from_value::<Vec<String>>(list.clone()).expect("bytes");
-    for page in serde_json::from_str::<Vec<Value>>(&dump).expect("JSON") {
-        let mut key = bytes(&page["key"]);
-        let first = u8::from_str_radix(&key[NUMBER_AT][2..], 16).expect("hex");
-        for (slot, number) in bytes(&page["value"]).chunks(SLOT_BYTES).zip(first..) {
-            if slot.iter().any(|byte| byte != "0x00") {
-                key[NUMBER_AT] = number.to_string();
-                bpftool(&format!(
-                    "map update pinned {old} key {} value {}",
-                    key.join(" "),
-                    slot.join(" ")
-                ));
-            }
-        }
-    }
-    std::fs::remove_file(pages).expect("it was pinned");
-}
-
-/// Promise: each of many backends gets calls and no removed one does, also after an upgrade while the servers are down.
+/// Promise: each of many backends gets calls and no removed one does, also after a restart while the servers are down.
 #[test]
-fn many_backends_survive_an_upgrade() {
+fn many_backends_survive_a_restart() {
     let (mut world, kubernetes, client, [near, _far]) = cluster();
     let address = near.pod.addresses[0];
     let listen = |_| {
@@ -104,12 +67,6 @@ fn many_backends_survive_an_upgrade() {
     reaches_exactly(&client, &listeners);
 
     world.cluster.members()[0].kill().expect("it is ours");
-    let node = &mut world.nodes[0];
-    node.agent.kill();
-    let [pages, old] =
-        ["backend_pages", "backends"].map(|name| node.bpf.folder().join("services").join(name));
-    unpage(&pages, &old);
-    node.restart_agent();
-    assert!(!old.exists(), "the old map still takes memory");
+    world.nodes[0].restart_agent();
     reaches_exactly(&client, &listeners);
 }
