@@ -119,7 +119,7 @@ pub fn log_refusal(pending: &Pending, refusal: &Refusal) {
 /// A denial or a protocol error is final only if the agent has a session. Without a session, the
 /// cause may be that the servers do not accept this agent yet.
 fn is_final(session: &Session, error: &Error) -> bool {
-    let has_session = session.epoch_now() > 0;
+    let has_session = session.is_open();
     match error {
         Error::Refused(refusal) => match refusal.code() {
             RefusalCode::Denied => has_session,
@@ -141,8 +141,7 @@ async fn report_offline_add(session: &Session, pods: &Pods, given: &OfflineAdd) 
         let message = "the node has rebooted since this queued CNI ADD, so the pod's sandbox no longer exists";
         return Delivery::Refused(refusal(RefusalCode::SessionOver, message));
     }
-    let epoch = session.epoch_by(Instant::now() + REQUEST_TIMEOUT).await;
-    let Some(epoch) = epoch.filter(|epoch| *epoch > 0) else {
+    let Some(epoch) = session.epoch_by(Instant::now() + REQUEST_TIMEOUT).await else {
         return Delivery::RetryLater(refusal(
             RefusalCode::Unavailable,
             "the agent has no session with the servers",
@@ -196,7 +195,7 @@ pub async fn send_release(session: &Session, pending: &Pending, link_gone: bool)
     };
     let is_of_this_boot = release.boot_id == session.identity.boot_id;
     release.session_epoch = if is_of_this_boot {
-        session.epoch_now()
+        session.epoch().unwrap_or(0)
     } else {
         0
     };

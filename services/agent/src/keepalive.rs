@@ -22,7 +22,6 @@ use prost::Message;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tonic::Code;
 use tracing::{info, warn};
 
 use crate::clock::boot_time_ms;
@@ -32,7 +31,7 @@ use crate::kernel::fence::Fences;
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
 use crate::session::outbox::Pending;
-use crate::session::state::{Authority, Grant, RenewalOutcome, State, Step};
+use crate::session::state::{Grant, RenewalOutcome, State, Step};
 use crate::session::warm_pool::List;
 use crate::session::{RenewalRequests, Session};
 use recovery::Recovery;
@@ -126,12 +125,6 @@ impl Keepalive {
                 spawn_blocking(move || self.parts.session.boot.sync());
                 info!(epoch = grant.epoch, "the session is open");
                 Box::new(move |session| session.opened(grant, sent_ms, revision, has_fenced))
-            }
-            Err(error) if are_servers_too_old(&error) => {
-                info!(
-                    "the servers are too old to support sessions; the agent forwards CNI calls without one until you upgrade them"
-                );
-                Box::new(move |session| session.unsupported(now_ms))
             }
             Err(Error::Refused(refusal)) => {
                 // A refusal usually needs an administrator's action. Keep retrying, but log each
@@ -480,16 +473,6 @@ impl Keepalive {
     }
 }
 
-/// Returns true if the error shows that a server is too old to support sessions. The old server is
-/// either the one that we called, or another one that keeps the cluster at an older version.
-fn are_servers_too_old(error: &Error) -> bool {
-    match error {
-        Error::Protocol { code, .. } => *code == Code::Unimplemented,
-        Error::Refused(refusal) => refusal.code() == RefusalCode::ClusterVersion,
-        _ => false,
-    }
-}
-
 /// Queues a release for an allocation that has ended, but that reappeared when the servers were
 /// restored from a backup. Its original DEL was sent after the backup was taken, so the restore
 /// lost it.
@@ -545,7 +528,7 @@ fn record_failed_call(session: &Session, error: &Error, now_ms: u64) {
         }
         session.unanswered(error.to_string(), now_ms);
     });
-    if session.state.borrow().authority(now_ms) == Authority::None {
+    if !session.is_open() {
         info!(
             warm = session.warm_pool.len(),
             "this node has no session with the servers: running pods keep running, new pods get warm addresses, new pods with static \

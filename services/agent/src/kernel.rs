@@ -53,7 +53,6 @@ impl Kernel {
             pods.has_made_links(),
             settings,
         )?;
-        node.upgrade_rules();
         node.start_fast_path(&arguments.bpf_dir);
         Ok(Self {
             links: Links::new(node, config.defaults),

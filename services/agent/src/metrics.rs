@@ -25,7 +25,6 @@ use crate::clock::boot_time_ms;
 use crate::features::Parts;
 use crate::features::bgp;
 use crate::features::health::is_note;
-use crate::session::state::Authority;
 use crate::watch::Resource;
 use parking_lot::Mutex;
 
@@ -181,7 +180,7 @@ impl Metrics {
     }
 
     fn text(&self, parts: &'static Parts) -> String {
-        let is_open = parts.session.state.borrow().authority(boot_time_ms()) != Authority::None;
+        let is_open = parts.session.is_open();
         self.session.set(f64::from(is_open));
         self.warm.set(parts.session.warm_pool.len() as f64);
         self.waiting.set(parts.session.outbox.len() as f64);

@@ -27,8 +27,8 @@ const SEND_EVERY_MS: u64 = 2_000;
 /// The maximum age of a scan that is sent. An older one is withheld, because the leader treats
 /// every scan as current.
 const AGE_MAX_MS: u64 = 2_500;
-/// The maximum size of a session renewal. Older servers refuse one larger than 64 KiB, which would
-/// end the session.
+/// The maximum size of a session renewal. The scan is shortened to fit, because the servers refuse
+/// an oversized renewal, which would end the session.
 const RENEWAL_BYTES_MAX: usize = 63 * 1024;
 /// Before the first ADD for a CNI network, the agent scans the node for addresses and sends the
 /// result to the leader. This is the longest that the ADD waits for that. It then continues anyway.

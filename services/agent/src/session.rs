@@ -25,7 +25,7 @@ use boot::BootFile;
 pub use identity::Identity;
 use ledger::LedgerFile;
 use outbox::Outbox;
-use state::{Authority, State};
+use state::State;
 use warm_pool::{List, Offer, WarmPool};
 
 /// How long `renew_soon` keeps waiting for the session renewal that it requested. After this time,
@@ -93,27 +93,23 @@ impl Session {
         Ok((session, requests))
     }
 
-    /// Returns whether the agent currently has a valid session, and if so, its epoch.
-    pub fn authority(&self) -> Authority {
-        self.state.borrow().authority(boot_time_ms())
+    /// Returns the epoch of the current session, or `None` if there is no valid session.
+    pub fn epoch(&self) -> Option<u64> {
+        self.state.borrow().epoch(boot_time_ms())
     }
 
-    /// Waits for a session, and returns its epoch. The epoch is 0 if the servers are too old to
-    /// support sessions. Returns `None` if there is no session by the deadline.
+    /// Returns true if the agent has a valid session.
+    pub fn is_open(&self) -> bool {
+        self.epoch().is_some()
+    }
+
+    /// Waits for a session, and returns its epoch. Returns `None` if there is no session by the
+    /// deadline.
     pub async fn epoch_by(&self, deadline: Instant) -> Option<u64> {
         let mut state = self.state.subscribe();
-        let open = state.wait_for(|state| state.authority(boot_time_ms()) != Authority::None);
-        let right = timeout_at(deadline, open)
-            .await
-            .ok()?
-            .ok()?
-            .authority(boot_time_ms());
-        epoch(right)
-    }
-
-    /// Returns the current session's epoch, or 0 if there is no session.
-    pub fn epoch_now(&self) -> u64 {
-        epoch(self.authority()).unwrap_or(0)
+        let open = state.wait_for(|state| state.epoch(boot_time_ms()).is_some());
+        let state = timeout_at(deadline, open).await.ok()?.ok()?;
+        state.epoch(boot_time_ms())
     }
 
     /// Returns true if the last attempt to open or renew the session got no response from a leader.
@@ -126,7 +122,7 @@ impl Session {
     /// Returns `None` if the agent has no session, because there may then be no leader. Preparing
     /// addresses for an offer removes them from the disk, so a crash would lose them for nothing.
     pub async fn offer(&'static self) -> Option<Offer<'static>> {
-        if self.epoch_now() == 0 {
+        if !self.is_open() {
             return None;
         }
         if self.warm_pool.is_locked() {
@@ -171,13 +167,5 @@ impl Session {
         let (confirm, confirmed) = oneshot::channel();
         let asked = async { self.renewals.send(confirm).await.is_ok() && confirmed.await.is_ok() };
         timeout_at(deadline, asked).await.unwrap_or(false)
-    }
-}
-
-fn epoch(right: Authority) -> Option<u64> {
-    match right {
-        Authority::Session(epoch) => Some(epoch),
-        Authority::Shim => Some(0),
-        Authority::None => None,
     }
 }

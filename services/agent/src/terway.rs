@@ -15,7 +15,6 @@ use berth_proto::v1::{AllocateRequest, LinkOptions, TerwayReport};
 use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
-use tonic::Code;
 use tracing::{info, warn};
 
 use crate::clock::boot_time_ms;
@@ -151,21 +150,8 @@ impl Takeover {
             sandboxes: found.pods.iter().map(Pod::reported).collect(),
             other_addresses: found.others.iter().map(ToString::to_string).collect(),
         };
-        match self
-            .parts
-            .session
-            .client
-            .within(REQUEST_TIMEOUT)
-            .report_terway(report)
-            .await
-        {
-            // Older servers cannot import a node, so there is nothing to wait for.
-            Err(berth_client::Error::Protocol {
-                code: Code::Unimplemented,
-                ..
-            }) => Ok((found, String::new())),
-            answer => Ok((found, answer?.obstacle)),
-        }
+        let client = self.parts.session.client.within(REQUEST_TIMEOUT);
+        Ok((found, client.report_terway(report).await?.obstacle))
     }
 
     /// Removes the pods that Berth already manages from `found`. They are matched by address,

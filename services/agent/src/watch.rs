@@ -15,13 +15,11 @@ use berth_client::Client;
 use berth_proto::v1::RefusalCode;
 use prost::Message;
 use tokio::task::JoinError;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 use tracing::info;
 
-use crate::clock::boot_time_ms;
 use crate::session::Session;
-use crate::session::state::Authority;
 use status::Status;
 use updates::Updates;
 
@@ -127,9 +125,7 @@ pub async fn run<H: Handler>(
 /// Waits a few seconds for the node's session. A new node cannot open a stream before then, because
 /// its first session is what registers it.
 pub async fn wait_for_session(session: &Session) {
-    let mut state = session.state.subscribe();
-    let opened = state.wait_for(|state| state.authority(boot_time_ms()) != Authority::None);
-    drop(timeout(OPENED_WITHIN, opened).await);
+    session.epoch_by(Instant::now() + OPENED_WITHIN).await;
 }
 
 /// Opens the stream, and applies its batches until it ends. Returns the reason why it ended.

@@ -33,7 +33,7 @@ fn build_result(request: &Request, response: AllocateResponse) -> Result<Value, 
         let agent_too_old = || {
             Error::new(
                 Code::TryAgainLater,
-                "berth-agent on this node is too old to create pod interfaces; upgrade it",
+                "berth-agent on this node is too old to create pod interfaces; upgrade to 0.9.0 first, then to this release",
             )
         };
         return result::with_link(request, &*response.link.ok_or_else(agent_too_old)?);

@@ -34,7 +34,6 @@ enum role {
 struct lease {
     __u64 starts_ns, expires_ns, next_sample_ns;
     __u32 source_link, destination_link, generation;
-    // Release 0.8.0 reads these two as one `allowed_as`. It replaces a lease that has unknown bits there.
     __u8 allowed_as, role;
     // As in `struct flow`.
     __u16 needs_driver;

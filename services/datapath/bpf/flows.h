@@ -15,7 +15,7 @@ enum state {
     // Its request is on the ordinary path. The flow becomes fast if that leaves the node unchanged.
     FLOW_PENDING,
     // Conntrack has carried it since before its pod was fast. The agent adopts it once a packet of each
-    // direction has left the node unchanged. Release 0.4.0 used the number 2.
+    // direction has left the node unchanged. Pinned maps hold this number, so it must not change.
     FLOW_CANDIDATE = 3,
 };
 

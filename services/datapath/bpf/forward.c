@@ -14,8 +14,6 @@
 
 #define AF_INET 2
 #define AF_INET6 10
-// Of release 0.3.0.
-#define FORMER_FAST_MARK 0x20
 
 // Before Linux 6.7, a pod's counters of received bytes miss what `bpf_redirect_peer` delivers.
 const volatile __u32 counts_peer_redirects = true;
@@ -437,8 +435,8 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
     if (!is_unchanged && packet.protocol == IPPROTO_TCP &&
         !(packet.tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)))
         return TC_ACT_UNSPEC;
-    // An upgrade replaces the programs link by link, and the former ones marked all fast packets.
-    if (skb->mark == FAST_MARK || skb->mark == FORMER_FAST_MARK)
+    // A packet with this mark was hidden from conntrack, so it says nothing about its flow.
+    if (skb->mark == FAST_MARK)
         return TC_ACT_UNSPEC;
     if (note_connection(&packet, is_unchanged)) {
         bool enters_tunnel = is_unchanged && is_syn(&packet) && skb->ifindex == tunnel_device();

@@ -1,5 +1,5 @@
-// What the programs know of an established TCP connection beside its flow. It has a map of its own, so that
-// the flows keep the layout that earlier releases read.
+// What the programs know of an established TCP connection beside its flow. It has a map of its own, because
+// the layout of the pinned flows must not change.
 #pragma once
 
 #include "flow_key.h"

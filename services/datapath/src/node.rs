@@ -11,7 +11,6 @@ mod fast_path;
 mod filters;
 mod foreign_rules;
 mod lookup;
-mod old_marks;
 mod pod_sources;
 mod routes;
 mod shaping;

@@ -12,7 +12,6 @@ use super::allocate;
 use super::call::Call;
 use crate::features::{Parts, preflight};
 use crate::refusal::from_client_error;
-use crate::session::state::Authority;
 
 pub(super) async fn run(
     call: Call,
@@ -41,7 +40,7 @@ pub(super) async fn run(
             ..StatusResponse::default()
         });
     }
-    if call.session.authority() == Authority::None {
+    if !call.session.is_open() {
         return Ok(StatusResponse {
             reason: allocate::no_session(call.session).message,
             ..StatusResponse::default()

@@ -241,7 +241,6 @@ fn freshness(services: &Services) -> services::Freshness {
     services::Freshness {
         started_at_ms: services.started_at_ms,
         confirmed_at_ms: services.streams.services.confirmed_at_ms(),
-        is_current: services.streams.services.is_current(),
     }
 }
 

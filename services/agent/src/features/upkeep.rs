@@ -10,7 +10,6 @@ use crate::cluster::Cluster;
 use crate::pods::Pods;
 use crate::runner::{Cause, Reconciler};
 use crate::session::Session;
-use crate::session::state::Authority;
 
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let Parts { links, cluster, .. } = parts;
@@ -91,7 +90,7 @@ fn send_permissions(cluster: &Cluster, session: &Session, pods: &Pods) -> Option
     if !session.state.borrow().has_opened() {
         return None;
     }
-    let has_session = session.authority() != Authority::None;
+    let has_session = session.is_open();
     let attachments = pods.attachments();
     let all = attachments.iter().map(|(key, allocation)| {
         let has_moved = |address: &IpAddr| cluster.has_moved(*address, allocation.generation);

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use super::Keepalive;
 use crate::clock::boot_time_ms;
 use crate::kernel::fence::Fences;
-use crate::session::state::{Authority, Grant};
+use crate::session::state::Grant;
 
 impl Keepalive {
     /// Obtains a long lease for the node's static addresses, and then applies it to the kernel's
@@ -25,8 +25,7 @@ impl Keepalive {
         {
             return;
         }
-        let right = self.parts.session.state.borrow().authority(boot_time_ms());
-        let Authority::Session(epoch) = right else {
+        let Some(epoch) = self.parts.session.epoch() else {
             return;
         };
         let answer = self.request_session(0, true).await.ok();

@@ -104,7 +104,7 @@ impl Recovery {
         let Ok(live) = surveyed.await else {
             return false;
         };
-        let outcome = self.send_with_fallback(&live).await;
+        let outcome = self.send(&live).await;
         let sandboxes = live
             .iter()
             .filter(|sandbox| sandbox.attachment.is_some())
@@ -132,34 +132,8 @@ impl Recovery {
         outcome.is_ok_and(|response| response.waiting == 0)
     }
 
-    /// Sends the report of running pods, with a fallback for servers older than 0.4.0.
-    ///
-    /// Those servers reject a report that includes sandboxes of which the agent has no record. We
-    /// then send it again with only the recorded sandboxes, and the servers release all others.
-    async fn send_with_fallback(&self, live: &[LiveSandbox]) -> Result<ConfirmNodeResponse, Error> {
-        let outcome = self.send(live.to_vec()).await;
-        if !matches!(&outcome, Err(Error::Refused(refusal)) if ["attachment", "attachment.cluster"].contains(&refusal.field.as_str()))
-        {
-            return outcome;
-        }
-        if !self.parts.pods.attachments().is_exhaustive() {
-            warn!(
-                "this agent has no list of the node's pods, and the servers are too old to take what it has found; upgrade the servers"
-            );
-            return outcome;
-        }
-        let is_recorded = |sandbox: &&LiveSandbox| {
-            sandbox
-                .attachment
-                .as_ref()
-                .is_some_and(|key| !key.cluster.is_empty())
-        };
-        self.send(live.iter().filter(is_recorded).cloned().collect())
-            .await
-    }
-
     /// Sends the report. Tries each of the node's possible identities until the servers accept one.
-    async fn send(&self, live: Vec<LiveSandbox>) -> Result<ConfirmNodeResponse, Error> {
+    async fn send(&self, live: &[LiveSandbox]) -> Result<ConfirmNodeResponse, Error> {
         let client = self.parts.session.client.within(REPORT_TIMEOUT);
         let mut identities = self.parts.session.identity.identities.iter().peekable();
         loop {
@@ -167,7 +141,7 @@ impl Recovery {
                 node: self.parts.session.identity.node.clone(),
                 identity: identities.next().cloned().unwrap_or_default(),
                 boot_id: self.parts.session.identity.boot_id.clone(),
-                live: live.clone(),
+                live: live.to_vec(),
                 endpoint: self.parts.cluster.for_renewal().0,
                 egress: Some(self.parts.egress_claims.wait_for_applied().await),
             };

@@ -22,11 +22,10 @@ use crate::journal::Journal;
 use format::{Contents, Header};
 use parking_lot::Mutex;
 
-/// The journal's file name. Older agents read their sandboxes from the same file. So after a
-/// rollback, they can still find the pods whose static addresses need lease renewals.
+/// The journal's file name.
 const JOURNAL: &str = "sandboxes";
 /// The name of an empty folder that serves as a marker. If it exists, the agent has created a pod
-/// interface on this node. Older agents interpret it in the same way.
+/// interface on this node.
 const LINKS: &str = "links";
 /// The journal is compacted after this many entries have been appended, which is about a megabyte.
 const ENTRIES_MAX: usize = 2_048;

@@ -161,12 +161,8 @@ impl LedgerTracker for LedgerFile {
     }
 
     fn answered(&self, position: Option<LedgerPosition>) {
-        match position {
-            Some(answer) => self.update(|saved| advance(&mut saved.position, answer)),
-            // Older servers send no position, so clear ours. We would not notice if such servers
-            // were restored from a backup. If we kept our position, it would later look as if they
-            // had lost data.
-            None => self.forget(),
+        if let Some(answer) = position {
+            self.update(|saved| advance(&mut saved.position, answer));
         }
     }
 

@@ -15,9 +15,6 @@ const RETRY_MS: u64 = 1_000;
 /// The delay before retrying after a refusal that an administrator must fix, such as an
 /// unregistered node.
 const REFUSED_RETRY_MS: u64 = 5_000;
-/// How often to try opening a session with servers that are too old to support sessions, in case
-/// they have been upgraded.
-const UNKNOWN_RETRY_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
@@ -68,8 +65,6 @@ enum Phase {
         /// The time at which the last confirmed renewal was sent.
         confirmed_ms: u64,
     },
-    /// The servers run a release that does not support sessions.
-    Unsupported,
 }
 
 /// The results of a confirmed renewal that determine the session's next step.
@@ -102,17 +97,6 @@ pub enum Step {
     Renew(Grant),
 }
 
-/// Whether the agent may currently call the servers on behalf of its node, and on what basis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Authority {
-    /// The agent has a valid session with this epoch.
-    Session(u64),
-    /// The servers do not support sessions. The agent then makes the same calls that the CNI plugin
-    /// makes on a node without an agent.
-    Shim,
-    None,
-}
-
 impl Grant {
     pub fn renew_every_ms(self) -> u64 {
         self.fence_after_ms / RENEWALS_PER_FENCE
@@ -133,7 +117,7 @@ impl State {
         }
         match self.phase {
             Phase::Open { grant, .. }
-                if self.reopen_with.is_none() && self.authority(now_ms) != Authority::None =>
+                if self.reopen_with.is_none() && self.epoch(now_ms).is_some() =>
             {
                 Step::Renew(grant)
             }
@@ -147,16 +131,15 @@ impl State {
         now_ms < self.scheduled_ms
     }
 
-    /// Returns whether the session is valid at `now_ms`, and if so, its epoch. It expires on time
+    /// Returns the session's epoch if the session is valid at `now_ms`. A session expires on time
     /// even if this process was frozen in the meantime.
-    pub fn authority(&self, now_ms: u64) -> Authority {
+    pub fn epoch(&self, now_ms: u64) -> Option<u64> {
         match self.phase {
             Phase::Open {
                 grant,
                 confirmed_ms,
-            } if now_ms < confirmed_ms + grant.ttl_ms => Authority::Session(grant.epoch),
-            Phase::Unsupported => Authority::Shim,
-            _ => Authority::None,
+            } if now_ms < confirmed_ms + grant.ttl_ms => Some(grant.epoch),
+            _ => None,
         }
     }
 
@@ -271,15 +254,6 @@ impl State {
     /// resolved.
     pub fn retry_now(&mut self) {
         self.next(0, 0);
-    }
-
-    /// Records that the servers do not support sessions yet. Sessions become available only after
-    /// all servers have been upgraded.
-    pub fn unsupported(&mut self, now_ms: u64) {
-        self.phase = Phase::Unsupported;
-        self.next(now_ms + UNKNOWN_RETRY_MS, now_ms + RETRY_MS);
-        self.last_error = None;
-        self.is_leader_unreachable = false;
     }
 
     fn next(&mut self, due_ms: u64, earliest_ms: u64) {

@@ -39,8 +39,8 @@ use aya::util::{KernelVersion, nr_cpus};
 use tracing::warn;
 
 use crate::features::fast_path::limits::Exception;
+use crate::kernel::Kernel;
 use crate::kernel::bpf::{self, Object};
-use crate::kernel::{Kernel, conntrack};
 use crate::model::error::{During, Error};
 use adoption::Adoption;
 use hooks::Hooks;
@@ -124,22 +124,6 @@ fn remove_pins(folder: &Path) -> Result<bool, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         removed => (removed.map(|()| true)).during(format_args!("remove {}", folder.display())),
     }
-}
-
-/// Runs `attach`, which replaces the eBPF programs of an earlier agent process.
-///
-/// In an earlier release, the programs tracked UDP flows themselves, but the current programs leave
-/// that to conntrack. So this function also adds conntrack entries for those flows.
-pub fn take_over<T>(bpf_dir: &Path, attach: impl FnOnce() -> T) -> T {
-    let folder = folder(bpf_dir);
-    // Unpin a map that only an earlier release used. The kernel keeps the map for as long as that
-    // release's programs still refer to it.
-    drop(fs::remove_file(folder.join("client_ports")));
-    handover::around(
-        &folder,
-        |key, _| key.protocol == u32::from(conntrack::UDP),
-        attach,
-    )
 }
 
 fn load_object(folder: &Path) -> Result<Object, Error> {

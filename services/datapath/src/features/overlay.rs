@@ -231,11 +231,7 @@ impl Overlay {
         let mut outcome = self.add_all(missing.clone().filter(|item| !is_late(item)));
         outcome = outcome.and(self.add_all(routes));
         outcome = outcome.and(self.add_all(missing.filter(is_late)));
-        // If a subnet also contains hosts that are not pods, always remove its `unreachable` route,
-        // even if `state` is outdated. An earlier release added such routes, and one of them may be
-        // keeping this node from reaching the servers.
-        let cuts_hosts_off = |item: &Item| matches!(item, Item::Unreachable { to, .. } if plan.ranges.shared.contains(to));
-        present.retain(|item| is_current && !plan.items.contains(item) || cuts_hosts_off(item));
+        present.retain(|item| is_current && !plan.items.contains(item));
         outcome = outcome.and(self.remove_all(&present));
         self.grow_guard(new_guard);
         outcome = outcome.and(self.write_fast_routes(state, &plan, &underlay.uplink, is_current));

@@ -85,8 +85,6 @@ pub struct Freshness {
     /// The last time at which the Service data on this node was known to match the Kubernetes API
     /// server's.
     pub confirmed_at_ms: Option<u64>,
-    /// True if the stream of Service updates is currently working.
-    pub is_current: bool,
 }
 
 #[derive(Debug)]
@@ -233,10 +231,7 @@ impl Services {
         }
         let may_join = |pod: &Attachment| {
             let added_at_ms = pod.request.invoked_at_ms;
-            let is_known = match &catalog.scheduled {
-                Some(uids) => uids.contains(&pod.request.pod_uid),
-                None => freshness.is_current,
-            };
+            let is_known = catalog.scheduled.contains(&pod.request.pod_uid);
             let has_fallback = has_proxy && reaches_proxy(pod);
             // Until the first snapshot arrives, we do not know which pods have opted out. An
             // earlier agent process may have excluded a pod for that reason. So until then, only

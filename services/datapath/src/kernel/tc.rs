@@ -12,7 +12,7 @@ use crate::model::error::{During, Error};
 
 /// The priority of Berth's tc filters. It is the highest possible number, so all other filters run
 /// first.
-pub const PRIORITY: u16 = u16::MAX;
+const PRIORITY: u16 = u16::MAX;
 pub const CLSACT: &str = "clsact";
 const NAME_PREFIX: &str = "berth_";
 const HANDLE: u32 = 98;

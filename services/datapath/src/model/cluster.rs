@@ -29,8 +29,7 @@ pub struct Peer {
     /// [`crate::NodeNetworks::lans`].
     pub networks: Vec<IpNet>,
     /// The MAC addresses that the node uses on its LANs, as reported by
-    /// [`crate::NodeNetworks::macs`]. The list is empty if its agent or the servers are too old to
-    /// report them.
+    /// [`crate::NodeNetworks::macs`].
     pub macs: Vec<Mac>,
     /// The static addresses that this node must no longer use. They were taken away from it, but
     /// their old pods may still be running there. The key is the generation number of the
@@ -219,8 +218,8 @@ impl ClusterState {
     /// The result includes those static addresses. It also includes the node's own addresses,
     /// because kube-proxy may masquerade an old pod's packets behind them.
     ///
-    /// Before cluster version 11, a replacement machine with the same IP address also gets the same
-    /// tunnel MAC, so its packets look like those of `peer`. If there is such a machine, the
+    /// Two machines with the same IP address have the same tunnel MAC if the ledger stores no tunnel
+    /// epoch for them. The packets of such a replacement look like those of `peer`, so the
     /// addresses that it uses are left out.
     pub fn fenced_sources(&self, peer: &Peer) -> Vec<IpAddr> {
         let is_replacement =

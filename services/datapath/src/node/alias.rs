@@ -95,8 +95,7 @@ pub(super) fn write(kernel: &mut Kernel, request: &Request, links: &NodeLinks) {
 }
 
 impl Node {
-    /// Writes any missing or outdated veth aliases. This is needed for pods that an older release
-    /// started.
+    /// Writes any missing or outdated veth aliases. An ADD does not fail if it cannot write one.
     pub(super) fn repair_aliases(&self, kernel: &mut Kernel) {
         for request in self.requests() {
             if let Some(links) = self.links.get(&request.owner) {

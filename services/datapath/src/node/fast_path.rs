@@ -47,13 +47,8 @@ impl Node {
             }
         }
         self.filters.policies.trust_fast_path();
-        let attach = || {
-            let kernel = &mut Kernel::open()?;
-            let replaced = (self.fast_path.loaded.iter())
-                .try_for_each(|loaded| loaded.hooks.replace_egress_filters(kernel));
-            self.attach_all_programs(kernel).and(replaced)
-        };
-        if let Err(reason) = fast_path::take_over(bpf_dir, attach) {
+        let attached = Kernel::open().and_then(|mut kernel| self.attach_all_programs(&mut kernel));
+        if let Err(reason) = attached {
             warn!(%reason, "cannot attach the eBPF programs of DataPath V2; retrying");
         }
     }

@@ -81,10 +81,6 @@ impl Node {
             })
     }
 
-    pub(super) fn has_written_policy_table(&self) -> bool {
-        self.filters.node.is_written()
-    }
-
     pub(super) fn lacks_policy_state(&self) -> bool {
         self.settings.policy.is_some() && !self.filters.policies.is_known()
     }

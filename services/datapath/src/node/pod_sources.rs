@@ -45,8 +45,8 @@ impl Node {
         }
     }
 
-    /// Restores the source address checks in pods that lack them. For example, a pod lacks them if
-    /// it was started by an older release of Berth.
+    /// Restores the source address checks in pods that lack them. For example, a pod lacks them
+    /// after a program in it has flushed nftables.
     pub(super) fn repair_pod_sources(&mut self) -> Result<(), Error> {
         for sandbox in self.pod_sources.values_mut() {
             sandbox.written = None;

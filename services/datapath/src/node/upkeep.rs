@@ -87,7 +87,6 @@ impl Node {
         // would let a pod reach the node's loopback addresses unless the table blocks that.
         let written = self.restore_table().and(self.repair_fast_path(kernel));
         let present = kernel.items()?;
-        wanted.extend(self.old_rules_in_use(&present));
         for item in wanted.iter().filter(|item| !item.is_among(&present)) {
             log_repair(kernel.add(item), "restored", item);
         }
@@ -95,9 +94,6 @@ impl Node {
         arrived
             .filter_map(|owner| self.attachments.get(owner))
             .for_each(|attachment| delete_transit_entries(&attachment.request));
-        for item in self.obsolete_items().filter(|item| present.contains(item)) {
-            log_repair(kernel.remove(&item), "removed", &item);
-        }
         let knows_all = held.is_some_and(|held| self.delete_orphans(kernel, &links, held));
         self.repair_guard();
         let is_pods = |item: &&Item| item.has_protocol() && !is_guard_item(item);
@@ -108,17 +104,6 @@ impl Node {
             }
         }
         written.and(self.repair_pod_sources())
-    }
-
-    /// Returns the outdated kernel objects that an earlier release created for pods that are still
-    /// running. They must now be removed.
-    fn obsolete_items(&self) -> impl Iterator<Item = Item> {
-        self.attachments().filter_map(|attachment| {
-            plan::unwanted_gateway(
-                attachment,
-                self.links.get(&attachment.request.owner)?.veth.as_ref()?,
-            )
-        })
     }
 
     /// Recomputes the desired kernel state of all attachments from the node's current interfaces,

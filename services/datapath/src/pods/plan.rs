@@ -117,12 +117,11 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
     // Give the veth the gateway address, so that the node and the pod can find each other by ARP
     // and ND. Static neighbour entries would not be reliable. Later CNI plugins and virtual
     // machines may change the pod's MAC address, or move its IP address to another interface.
-    let gateway = Item::Address {
-        link,
-        address: gateway_for(address),
-    };
-    if unwanted_gateway(attachment, veth).as_ref() != Some(&gateway) {
-        items.insert(gateway);
+    if address.is_ipv6() || !omits_ipv4_gateway(attachment) {
+        items.insert(Item::Address {
+            link,
+            address: gateway_for(address),
+        });
     }
     forwarding(items, address.is_ipv6(), veth);
     if address.is_ipv6() {
@@ -149,18 +148,15 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
     }
 }
 
-/// Returns the IPv4 gateway address if it must not be on this veth, so that the caller can leave it
-/// out or remove it. Earlier releases put the address there.
+/// Returns true if the pod's veth must not have the IPv4 gateway address.
 ///
 /// This applies to the extra veth of a pod that has a direct interface to the VPC. kube-proxy sets
 /// `route_localnet`, so the node would use the gateway address as the source of its probes and ARP
 /// requests. The pod would then send its replies through its ENI, where they would not reach the
 /// node. Instead, the pod gets a permanent neighbour entry for the gateway.
-pub fn unwanted_gateway(attachment: &Attachment, veth: &Link) -> Option<Item> {
-    let link = veth.index;
-    let address = GATEWAY_IPV4.into();
-    attachment.request.mode.direct_mac()?;
-    node_address(attachment, address).map(|_| Item::Address { link, address })
+fn omits_ipv4_gateway(attachment: &Attachment) -> bool {
+    attachment.request.mode.direct_mac().is_some()
+        && node_address(attachment, GATEWAY_IPV4.into()).is_some()
 }
 
 /// Adds the routing rules and the route that send a pod's Service connections back through the pod.

@@ -58,7 +58,7 @@ impl Former {
     }
 
     /// Encodes the former MACs as a placeholder node for the state file. The saved snapshot also
-    /// lists this node as removed. So an older agent can read the file, and simply drops the node.
+    /// lists this node as removed. So the placeholder never becomes part of the cluster's state.
     pub fn saved(&self) -> PeerNode {
         PeerNode {
             id: FORMER_NODES,
@@ -92,7 +92,6 @@ impl Mirror {
     }
 
     /// Returns true if we know the MAC addresses of every node that has reported its IP addresses.
-    /// Returns false while some agent, or the servers, are too old to report MACs.
     pub fn has_all_macs(&self) -> bool {
         let mut nodes = self.state.nodes.values();
         nodes.all(|node| node.addresses.is_empty() || !node.macs.is_empty())

@@ -15,7 +15,6 @@ use super::plan::{Assigned, Observed, Plan};
 use super::{Parts, Status};
 use crate::clock::boot_time_ms;
 use crate::runner::Cause;
-use crate::session::state::Authority;
 use crate::watch::CURRENT_FOR_MS;
 
 /// The interval of periodic announcement updates. They are needed because no event signals an
@@ -161,7 +160,7 @@ impl Rounds {
                 observed.leases = observed.routed.iter().map(|at| (*at, true)).collect();
             }
         }
-        observed.is_connected = session.authority() != Authority::None && !self.has_trouble();
+        observed.is_connected = session.is_open() && !self.has_trouble();
         // The stream of route updates gets its confirmation time only after its first update has
         // been applied. Until then, use the current time.
         let confirmed_ms = streams.routes.confirmed_at_ms().unwrap_or(self.last_ms);

@@ -86,7 +86,7 @@ fn upkeep(parts: &'static Parts, kernel: &'static Services) -> Reconciler {
         // Hold the node's lock while writing, so that an older list of pods never replaces a newer
         // one.
         let listed = links.read(|node| kernel.set_pods(node.attachments(), freshness));
-        if freshness.is_current {
+        if streams.services.is_current() {
             kernel.retry();
         } else if streams.services.age_ms() >= Some(CURRENT_FOR_MS) && streams.routes.is_current() {
             // The Service data is outdated, so it does not tell us which backends were deleted. The

@@ -135,16 +135,12 @@ impl Writer {
         }
         let scope = self.parts.links.read(Node::service_scope);
         let written = services.write_table(table, scope);
-        let has_untranslated = table.has_untranslated();
         services
             .health
             .send_replace(Some(self.health(written.is_ok())));
         round.problems = Vec::from_iter(written.as_ref().err().map(write_problem));
         written?;
         round.problems.extend(self.find_unserved_pod());
-        round
-            .problems
-            .extend(has_untranslated.then(old_source_problem));
         if !services.proxies().has_table {
             info!("Berth replaces kube-proxy on this node, and translates all calls to Services");
             services.change_proxies(|proxies| proxies.has_table = true)?;
@@ -209,12 +205,6 @@ impl Writer {
         self.is_removed = true;
         Ok(())
     }
-}
-
-fn old_source_problem() -> Problem {
-    let message = "hosts outside the cluster reach no external IP or load balancer on this node, because the operator or the leader \
-        is too old to report source ranges; finish the upgrade";
-    Problem::new(Reason::ServicesNotTranslated, message.into())
 }
 
 fn write_problem(error: &Error) -> Problem {

@@ -211,8 +211,7 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
         .and_then(|assigned| assigned.carrier.as_ref());
     let name = carrier.map_or(ROUTED, |carrier| &carrier.mode);
     if carrier.is_none() && given.fencing == CLOUD {
-        return Err(Error::Config("the pod's address is in a VPC, but the servers returned no ENI for it; register the node with --pool, and \
-            upgrade the servers if they are older than the agent".into()));
+        return Err(Error::Config("the pod's address is in a VPC, but the servers returned no ENI for it; register the node with --pool".into()));
     }
     // The configured mode need not match the pod's mode exactly. Pods in the modes shared, ipvlan
     // and trunk can run on the same node, because a PodNetworking rule chooses between shared and

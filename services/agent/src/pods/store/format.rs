@@ -1,8 +1,8 @@
 //! The on-disk format of the attachments' journal: a header, followed by complete records. The last
 //! entry for a key wins, and an empty entry deletes the key.
 //!
-//! These messages are stored on disk, so never reuse a field number. Older agents read and write
-//! only fields 1 and 2 of `Entry`.
+//! These messages are stored on disk, so never reuse a field number. A file in the first
+//! format, which `migrate` converts, has only fields 1 and 2 of `Entry`.
 
 use std::collections::BTreeMap;
 use std::io;

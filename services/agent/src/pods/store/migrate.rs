@@ -31,8 +31,7 @@ struct LivingEntry {
     gone: Option<AttachmentKey>,
 }
 
-/// Returns true if the last agent that ran here was an older version, as after an upgrade or a
-/// rollback.
+/// Returns true if the last agent that ran here wrote the older format.
 pub fn is_needed(state_dir: &Path, journal: &Contents) -> bool {
     journal.has_old_entries || journal.header.boot_id.is_empty() || state_dir.join(LIVING).exists()
 }
@@ -80,8 +79,7 @@ pub fn read(state_dir: &Path, boot_id: &str, mut contents: Contents) -> io::Resu
 
 /// Removes the older agent's files. Call this only after the new journal has been written.
 ///
-/// The file `living` must not be left behind, because nothing would update it. After a rollback,
-/// the older agent could then report an outdated list of pods to the servers.
+/// The file `living` must not be left behind, because the next start would migrate it again.
 pub fn remove_old_files(state_dir: &Path) -> io::Result<()> {
     let living = state_dir.join(LIVING);
     if living.exists() {

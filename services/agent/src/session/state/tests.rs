@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 
-use super::{Authority, Grant, RenewalOutcome, State, Step};
+use super::{Grant, RenewalOutcome, State, Step};
 
 const GRANT: Grant = Grant {
     epoch: 7,
@@ -73,8 +73,8 @@ fn a_refused_revision_is_dropped() {
 fn it_counts_from_the_sending() {
     let mut session = open(1_000);
     session.renewed(5_000, RenewalOutcome::default()); // answered at 9,000, say
-    assert_eq!(session.authority(64_999), Authority::Session(7));
-    assert_eq!(session.authority(65_000), Authority::None);
+    assert_eq!(session.epoch(64_999), Some(7));
+    assert_eq!(session.epoch(65_000), None);
     assert_eq!(session.step(false, 65_000), Step::Open(0));
 }
 
@@ -84,31 +84,16 @@ fn what_is_granted_outlives_a_lost_renewal() {
     let mut session = open(0);
     session.renewed(0, RenewalOutcome::default());
     session.unanswered("nobody".into(), 15_000);
-    assert_eq!(session.authority(59_999), Authority::Session(7));
+    assert_eq!(session.epoch(59_999), Some(7));
     assert_eq!(session.step(true, 15_100), Step::Wait(900));
     assert_eq!(session.last_error(), Some("nobody"));
     assert!(session.is_leader_unreachable());
     session.ended(6, "an older one".into(), 20_000);
-    assert_eq!(session.authority(20_000), Authority::Session(7));
+    assert_eq!(session.epoch(20_000), Some(7));
     session.ended(7, "another boot".into(), 20_000);
     assert!(!session.is_leader_unreachable(), "a leader has said so");
-    assert_eq!(session.authority(20_000), Authority::None);
+    assert_eq!(session.epoch(20_000), None);
     assert_eq!(session.step(false, 21_000), Step::Open(0));
-}
-
-/// Promise: with servers that know no sessions the agent calls as a shim does.
-#[test]
-fn older_servers_are_served() {
-    let mut session = State::default();
-    session.unsupported(0);
-    assert_eq!(session.authority(1_000_000), Authority::Shim);
-    assert_eq!(session.step(false, 1_000), Step::Wait(59_000));
-    assert_eq!(
-        session.step(true, 1_000),
-        Step::Open(0),
-        "somebody needs one"
-    );
-    assert_eq!(session.step(false, 60_000), Step::Open(0));
 }
 
 /// Promise: once all that the servers listed is fenced they are told so, once; when networks change their fencing the new list is asked
@@ -186,7 +171,7 @@ proptest! {
                 }
             }
             let granted = last_confirmed.is_some_and(|last| now_ms < last + GRANT.ttl_ms);
-            prop_assert_eq!(session.authority(now_ms) == Authority::Session(7), granted);
+            prop_assert_eq!(session.epoch(now_ms) == Some(7), granted);
         }
     }
 }

@@ -128,8 +128,7 @@ pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>, nodes: &BTreeSet
     // While the kernel replaces this table, a packet passes the chains of both the old and the new
     // table. If one table's `unmark` ran before the other table's `drop_unmarked`, the packet would
     // be dropped. So `drop_unmarked` must always run first, even if the two tables come from
-    // different Berth releases. Release 0.8.0 checks and clears the mark at priority -1000, so we
-    // check it at -1001 and clear it at -999.
+    // different Berth releases. Therefore these two priorities must not change.
     table.chains.extend([
         Chain::filter("untrack", Hook::Prerouting, -300, untrack),
         Chain::filter("mark_route", Hook::Prerouting, 1000, mark),

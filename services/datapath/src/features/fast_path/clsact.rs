@@ -4,7 +4,7 @@
 use crate::Error;
 use crate::kernel::Kernel;
 use crate::kernel::bpf::Classifier;
-use crate::kernel::tc::{CLSACT, PRIORITY, Side};
+use crate::kernel::tc::{CLSACT, Side};
 
 /// Returns the indexes of the interfaces that have a `clsact` qdisc.
 pub fn links(kernel: &mut Kernel) -> Result<Vec<u32>, Error> {
@@ -26,7 +26,6 @@ pub fn programs(kernel: &mut Kernel, link: u32, side: Side) -> Result<Vec<u32>, 
 }
 
 /// Adds Berth's tc filter to one side of an interface, or replaces it without interrupting traffic.
-/// Also removes the filter of an earlier release, which used a different priority.
 pub fn attach(
     kernel: &mut Kernel,
     link: u32,
@@ -36,13 +35,7 @@ pub fn attach(
     if programs(kernel, link, side)? == [program.id] {
         return Ok(());
     }
-    kernel.set_filter(link, side, program)?;
-    for filter in kernel.filters(link, side)? {
-        if filter.own_program.is_some() && filter.priority != PRIORITY {
-            kernel.delete_filter(link, side, filter.priority)?;
-        }
-    }
-    Ok(())
+    kernel.set_filter(link, side, program)
 }
 
 /// Removes Berth's tc filters from an interface, and returns true if there were any. The `clsact`

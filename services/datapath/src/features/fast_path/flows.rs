@@ -25,9 +25,6 @@ pub const FAST: u8 = 0;
 /// The flow's first packet is still passing through the kernel's network stack. The flow becomes
 /// fast if that packet leaves the node unchanged.
 pub const PENDING: u8 = 1;
-/// The flow state that release 0.4.0 used for connections handled by conntrack. Entries with this
-/// state are deleted.
-const OBSOLETE: u8 = 2;
 /// The connection was opened before its pod used the fast path. It moves to the fast path once a
 /// packet in each direction has left the node unchanged.
 pub const CANDIDATE: u8 = 3;
@@ -179,9 +176,7 @@ pub fn list(folder: &Path) -> Result<Vec<Flow>, Error> {
             flow.expires_seconds,
         ));
     }
-    // Ignore a missing map, because an agent from an earlier release does not create it.
-    let leases = UDP_LEASES.open(folder).ok();
-    for (key, lease) in leases.iter().flat_map(|map| map.entries().take(1 << 17)) {
+    for (key, lease) in UDP_LEASES.open(folder)?.entries().take(1 << 17) {
         let expires_seconds = (lease.expires_ns / 1_000_000_000) as u32;
         if lease.starts_ns != u64::MAX && expires_seconds > now {
             flows.push(shown(key.tuple(0), false, expires_seconds));
@@ -196,7 +191,6 @@ pub fn sweep(folder: &Path, links: &BTreeSet<u32>) -> Result<(), Error> {
     let now = now_seconds();
     let is_alive = |flow: &FlowValue| {
         flow.expires_seconds > now
-            && flow.state != OBSOLETE
             && flow
                 .links
                 .iter()

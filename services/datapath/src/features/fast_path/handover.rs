@@ -12,7 +12,7 @@ use super::flows::{self, FAST, now_seconds};
 use super::layout::{FlowKey, FlowValue, HANDOVERS};
 use super::tracking::Entries;
 use crate::Error;
-use crate::kernel::conntrack::{TCP, UDP};
+use crate::kernel::conntrack::TCP;
 
 /// Runs `switch`, which takes some flows off the fast path, and hands those flows over to
 /// conntrack. `is_leaving` selects the flows.
@@ -86,9 +86,7 @@ pub fn serve_handovers(bpf_dir: &Path) -> Result<(), Error> {
 /// A TCP connection that has had no reply needs none. Conntrack has already seen all of its
 /// packets, and must still treat a retransmitted SYN as a new connection.
 fn needs_entry(key: &FlowKey, flow: &FlowValue) -> bool {
-    let protocol = key.request(flow).protocol;
-    flow.is_fast_and_open(now_seconds())
-        && (protocol == UDP || protocol == TCP && flow.progress != 0)
+    key.request(flow).protocol == TCP && flow.is_fast_and_open(now_seconds()) && flow.progress != 0
 }
 
 /// Creates a conntrack entry for a flow, with the same remaining lifetime as the flow. The flow is

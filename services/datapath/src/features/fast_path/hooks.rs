@@ -92,21 +92,6 @@ impl Hooks {
         self.first_seen.entry(veth).or_insert_with(Instant::now);
     }
 
-    /// Upgrades Berth's existing tc egress filters to the current eBPF program. This must run
-    /// before any other program is attached.
-    ///
-    /// Otherwise, an egress program from an earlier release would see packets that the new programs
-    /// have redirected. It would assume that they came from the network stack, and would end their
-    /// flows.
-    pub fn replace_egress_filters(&self, kernel: &mut Kernel) -> Result<(), Error> {
-        for link in clsact::links(kernel)? {
-            if !clsact::programs(kernel, link, Side::Egress)?.is_empty() {
-                clsact::attach(kernel, link, Side::Egress, self.from_stack)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Attaches the eBPF programs to the interfaces that lack them, and reads the settings of the
     /// `changed` interfaces again. `has_traffic` returns true if the pod behind a veth has used its
     /// network.
@@ -190,8 +175,8 @@ impl Hooks {
         let ingress = self.program(role, Side::Ingress);
         match self.tcx.attach(link, role, Side::Ingress, ingress) {
             Ok(()) => {
-                // Remove the `clsact` filters of an earlier release before attaching the egress
-                // program, because `from_stack` must not see a packet twice.
+                // If an earlier attempt fell back to `clsact`, remove its filters before attaching
+                // the egress program, because `from_stack` must not see a packet twice.
                 if has_clsact {
                     clsact::detach(kernel, link.index)?;
                 }

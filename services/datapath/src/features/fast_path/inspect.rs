@@ -137,13 +137,7 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
 /// Returns the report section that lists the traffic excluded from the fast path. Returns an empty
 /// string if no traffic is excluded.
 fn exceptions_section(folder: &Path, limit: usize) -> Result<String, Error> {
-    // Treat a missing map as empty, because an agent from an earlier release does not create it.
-    let mut lines = Vec::from_iter(
-        exceptions::list(folder)
-            .unwrap_or_default()
-            .iter()
-            .map(ToString::to_string),
-    );
+    let mut lines = Vec::from_iter(exceptions::list(folder)?.iter().map(ToString::to_string));
     let config = CONFIG.read(folder)?;
     if config.device != 0 && config.tunnel_source == [0; 4] {
         lines.push("the overlay's VXLAN headers".into());

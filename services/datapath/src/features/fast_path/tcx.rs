@@ -34,9 +34,8 @@ impl Tcx {
 
     /// Returns the directory for an interface's pinned attachments.
     ///
-    /// The directory's name is a plain number only for a pod's veth. This supports a rollback to
-    /// release 0.4.0, which uses tcx only on veths. That release removes all directories with other
-    /// names, and so detaches the programs from the other interfaces.
+    /// The names must stay as they are, because the pins outlive the agent across an upgrade and a
+    /// rollback.
     fn pins(&self, link: u32, role: Role) -> PathBuf {
         let prefix = if role == Role::Pod { "" } else { "outside-" };
         self.folder.join(format!("{prefix}{link}"))

@@ -43,9 +43,7 @@ pub struct Entries {
     conntrack: Conntrack,
     pub connections: Map<FlowKey, FlowValue>,
     recent: Map<FlowKey, FlowValue>,
-    /// The eBPF map `tcp_states`, or `None` if the maps were pinned by an earlier release that
-    /// lacks it.
-    states: Option<Map<FlowKey, TcpState>>,
+    states: Map<FlowKey, TcpState>,
     pods: Map<Ipv6Addr, PodValue>,
 }
 
@@ -101,7 +99,7 @@ impl Entries {
             conntrack: Conntrack::open().during("open conntrack")?,
             connections: CONNECTIONS.open(folder)?,
             recent: RECENT.open(folder)?,
-            states: TCP_STATES.open(folder).ok(),
+            states: TCP_STATES.open(folder)?,
             pods: PODS.open(folder)?,
         })
     }
@@ -168,9 +166,8 @@ impl Entries {
         if self
             .flow(key)
             .is_some_and(|latest| latest.closed_ends() == flow.closed_ends())
-            && let Some(states) = &mut self.states
         {
-            states.insert(key, &state)?;
+            self.states.insert(key, &state)?;
         }
         let latest = self.flow(key).filter(|latest| latest.state == FAST);
         let has_closed = latest
@@ -205,14 +202,11 @@ impl Entries {
     pub fn forget(&mut self, key: &FlowKey) -> Result<(), Error> {
         self.connections.remove(key)?;
         self.recent.remove(key)?;
-        self.states
-            .iter_mut()
-            .try_for_each(|states| states.remove(key))
+        self.states.remove(key)
     }
 
     fn state(&self, key: &FlowKey) -> TcpState {
-        let known = self.states.as_ref().and_then(|states| states.get(key));
-        known.unwrap_or(TcpState {
+        self.states.get(key).unwrap_or(TcpState {
             acknowledged: [0; 2],
             sent: [0; 2],
             tracked_until_seconds: 0,

@@ -59,9 +59,8 @@ fn open_legacy(host: &Host, listed: &ListedChain, refusal: Option<usize>, subnet
         format!("--insert {CHAIN} {}", at + 1)
     });
     for side in ["-s", "-d"] {
-        // Also look for the same rule without its comment, because another program or an earlier
-        // release may have added it. We also fall back to that form if the kernel lacks the
-        // `comment` match.
+        // Also look for the same rule without its comment, because another program may have added
+        // it. We also fall back to that form if the kernel lacks the `comment` match.
         let rules = [
             legacy_rule(side, subnet),
             format!("{side} {subnet} -j ACCEPT"),

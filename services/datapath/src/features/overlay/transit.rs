@@ -60,8 +60,7 @@ impl Transit {
     /// would drop them. The rules prevent that with `notrack`.
     ///
     /// Because the rules run after conntrack, `notrack` affects only the invalid packets. Before
-    /// conntrack, it would also break connections that an earlier release or another program
-    /// translates.
+    /// conntrack, it would also break connections that another program translates.
     pub fn prerouting(&self, ranges: &PodRanges) -> Vec<Rule> {
         let mut rules = vec![Rule::from([
             Field::ConnectionStatus.has_any(DNAT),

@@ -13,8 +13,8 @@ use ipnet::IpNet;
 use super::Policies;
 use crate::kernel::nftables::Set;
 
-/// The IP blocks (CIDRs) of one group of policy rules that all allow the same ports. The blocks
-/// share one nftables set, so even a long list needs only one lookup per packet.
+/// The IP blocks (CIDRs) of one policy rule, which all allow the same ports. The blocks share one
+/// nftables set, so even a long list needs only one lookup per packet.
 #[derive(Clone, Debug)]
 pub struct Blocks {
     /// A hash of the CIDRs in `cidrs`.
@@ -48,30 +48,20 @@ impl Policies {
         if let Some(known) = self.blocks.get(&group.id) {
             return Arc::clone(known);
         }
-        let converted = by_ports(group).into_iter().map(|(ports, cidrs)| Blocks {
-            id: self.hasher.hash_one(&cidrs),
-            sets: [false, true].map(|is_ipv6| block_set(self, &cidrs, is_ipv6)),
-            cidrs: cidrs.into(),
-            ports: ports.to_vec(),
+        let converted = group.rules.iter().filter_map(|PeerRule { peer, ports }| {
+            let Some(Peer::Blocks(listed)) = peer else {
+                return None;
+            };
+            let cidrs = Vec::from_iter(listed.cidrs.iter().flat_map(|cidr| cidr.parse::<IpNet>()));
+            Some(Blocks {
+                id: self.hasher.hash_one(&cidrs),
+                sets: [false, true].map(|is_ipv6| block_set(self, &cidrs, is_ipv6)),
+                cidrs: cidrs.into(),
+                ports: ports.clone(),
+            })
         });
         converted.collect()
     }
-}
-
-/// Groups the CIDRs of a rule group by their list of ports. This is needed because servers of
-/// earlier releases send a separate rule for each CIDR.
-fn by_ports(group: &RuleGroup) -> Vec<(&[PortRange], Vec<IpNet>)> {
-    let mut blocks: Vec<(&[PortRange], Vec<IpNet>)> = Vec::new();
-    for PeerRule { peer, ports } in &group.rules {
-        if let Some(Peer::Blocks(listed)) = peer {
-            let cidrs = listed.cidrs.iter().flat_map(|cidr| cidr.parse::<IpNet>());
-            match blocks.iter_mut().find(|(known, _)| known == ports) {
-                Some((_, known)) => known.extend(cidrs),
-                None => blocks.push((ports, cidrs.collect())),
-            }
-        }
-    }
-    blocks
 }
 
 fn block_set(policies: &Policies, cidrs: &[IpNet], is_ipv6: bool) -> Set {

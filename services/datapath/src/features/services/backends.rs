@@ -1,15 +1,12 @@
 //! Stores the backends of each Service frontend (an address and port of a Service) in an eBPF map.
 //! Each backend occupies a numbered slot. Each map entry is called a page, and holds several slots.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::layout::{
-    BACKEND_PAGES, BackendPage, BackendValue, PAGE_SLOTS, SlotKey, UNPAGED_BACKENDS,
-};
+use super::layout::{BACKEND_PAGES, BackendPage, BackendValue, PAGE_SLOTS, SlotKey};
 use crate::kernel::bpf::Map;
-use crate::model::error::{During, Error};
+use crate::model::error::Error;
 
 const EMPTY: BackendPage = BackendPage {
     slots: [BackendValue::UNUSED; PAGE_SLOTS],
@@ -21,21 +18,6 @@ pub struct Backends(Map<SlotKey, BackendPage>);
 impl Backends {
     pub fn open(folder: &Path) -> Result<Self, Error> {
         BACKEND_PAGES.open(folder).map(Self)
-    }
-
-    /// Copies the backends from an older release's map, which has one entry per slot, and then
-    /// unpins that map. The kernel keeps the old map until the programs that use it are replaced.
-    pub fn take_over(folder: &Path) -> Result<(), Error> {
-        let pin = folder.join(UNPAGED_BACKENDS.name);
-        if !pin.exists() {
-            return Ok(());
-        }
-        let old = UNPAGED_BACKENDS.open(folder)?;
-        let mut new = Self::open(folder)?;
-        for (key, value) in old.entries() {
-            new.set(key, value.backend())?;
-        }
-        fs::remove_file(&pin).during(format_args!("remove {}", pin.display()))
     }
 
     pub fn set(&mut self, key: SlotKey, backend: Option<SocketAddr>) -> Result<(), Error> {

@@ -41,9 +41,8 @@ pub struct Catalog {
     /// The names of the pods that have opted out of socket-level Service translation.
     pub opt_outs: BTreeSet<String>,
     /// The UIDs of the pods that the servers have already checked for an opt-out. If such a pod is
-    /// missing from `opt_outs`, it has not opted out. This is `None` if the server runs an older
-    /// release that does not send the UIDs.
-    pub scheduled: Option<BTreeSet<String>>,
+    /// missing from `opt_outs`, it has not opted out.
+    pub scheduled: BTreeSet<String>,
     pub has_snapshot: bool,
     /// The health checks of the Services that have a health-check port.
     pub health_checks: BTreeMap<Name, HealthCheck>,
@@ -105,7 +104,7 @@ impl Catalog {
                 changes.is_snapshot = true;
             }
             if let Some(pods) = update.scheduled {
-                self.scheduled = Some(pods.uids.into_iter().collect());
+                self.scheduled = pods.uids.into_iter().collect();
                 changes.opt_outs = true;
             }
             for fact in &update.services {
@@ -214,7 +213,7 @@ impl Catalog {
         self.topology.zone.clear();
         self.is_node_being_deleted = false;
         self.opt_outs.clear();
-        self.scheduled = None;
+        self.scheduled.clear();
         self.has_snapshot = true;
         Unlisted {
             services: self.services.keys().cloned().collect(),

@@ -33,7 +33,7 @@ fn describe_maps(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
         return Ok("Services: all are left to kube-proxy on this node.\n".into());
     }
     let maps = Maps::open(&bpf_dir.join(FOLDER))?;
-    let limits = Limits::read(&bpf_dir.join(FOLDER));
+    let limits = Limits::read(&bpf_dir.join(FOLDER))?;
     let is_served = |cookie: &Cookie| limits.iter().all(|limits| limits.callers.contains(cookie));
     let callers = maps
         .namespaces
@@ -86,16 +86,16 @@ struct Limits {
 
 impl Limits {
     /// Reads the restrictions from the pinned eBPF maps. Returns `None` if the node has no
-    /// kube-proxy. Also returns `None` if the maps are missing, as they are with an older release.
-    fn read(folder: &Path) -> Option<Self> {
-        let plain = PLAIN_PODS.open(folder).ok()?;
-        let unrouted = NO_FALLBACK.open(folder).ok()?;
+    /// kube-proxy.
+    fn read(folder: &Path) -> Result<Option<Self>, Error> {
+        let plain = PLAIN_PODS.open(folder)?;
+        let unrouted = NO_FALLBACK.open(folder)?;
         let limits = Self {
             callers: plain.keys().chain(unrouted.keys()).collect(),
-            cluster_ips: ClusterIps::open(folder).ok()?,
-            diverted: DIVERTED.open(folder).ok()?.keys().collect(),
+            cluster_ips: ClusterIps::open(folder)?,
+            diverted: DIVERTED.open(folder)?.keys().collect(),
         };
-        (Expiry::load(folder).has_kube_proxy != 0).then_some(limits)
+        Ok((Expiry::load(folder).has_kube_proxy != 0).then_some(limits))
     }
 
     /// Returns a report line that explains why `frontend` is not translated, or `None` if it is

@@ -47,8 +47,8 @@ impl Services {
 }
 
 impl Expiry {
-    /// Reads the deadline from the pinned eBPF map. If the map is missing, as it is with an older
-    /// release, the result never expires.
+    /// Reads the deadline from the pinned eBPF map. If the map does not exist yet, the result
+    /// never expires.
     pub fn load(folder: &Path) -> Self {
         EXPIRY.read(folder).unwrap_or_default()
     }

@@ -62,10 +62,6 @@ pub enum Outside {
     /// Outside callers get only these backends, which are on this node
     /// (`externalTrafficPolicy: Local`).
     LocalBackends(Vec<SocketAddr>),
-    /// Connections from outside are not translated, because we cannot tell which clients are
-    /// allowed. This happens if Berth's operator or one of its servers is too old to report the
-    /// Service's `loadBalancerSourceRanges`.
-    NotTranslated,
 }
 
 /// This node's answer to a load balancer's health checks. Only Services with

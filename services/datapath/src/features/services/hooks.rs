@@ -9,7 +9,6 @@ use aya::programs::{CgroupAttachMode, CgroupSockAddr, Program, ProgramError};
 use rustix::time::{ClockId, clock_gettime};
 use tracing::info;
 
-use super::backends::Backends;
 use super::layout::{EXPIRY, Expiry};
 use crate::kernel::bpf::{Object, to_io_error};
 use crate::model::error::{During, Error};
@@ -57,7 +56,6 @@ fn lru_entries(has_proxy: bool) -> u32 {
 pub fn attach(folder: &Path, cgroup: &Path, has_proxy: bool) -> Result<FdLink, Error> {
     let cgroup = open_cgroup(cgroup)?;
     let mut object = load(folder, has_proxy)?;
-    Backends::take_over(folder)?;
     // Start with an expired deadline, because the map entries from an earlier agent process may be
     // out of date.
     let expired = Expiry {
@@ -83,8 +81,6 @@ pub fn attach(folder: &Path, cgroup: &Path, has_proxy: bool) -> Result<FdLink, E
         let renamed = pinned.and_then(|_| fs::rename(&next, &pin));
         renamed.during(format_args!("pin {}", pin.display()))?;
     }
-    // Remove the pin that older releases created for this program.
-    drop(fs::remove_file(folder.join(UNPINNED_HOOK)));
     attach(UNPINNED_HOOK)
 }
 

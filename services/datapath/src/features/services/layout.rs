@@ -16,8 +16,6 @@ pub const NO_FALLBACK: Pinned<Cookie, u32> = Pinned::new("no_fallback");
 pub const NODE_ADDRESSES: Pinned<Ipv6Addr, u32> = Pinned::new("node_addresses");
 pub const FRONTENDS: Pinned<Endpoint, FrontendValue> = Pinned::new("frontends");
 pub const BACKEND_PAGES: Pinned<SlotKey, BackendPage> = Pinned::new("backend_pages");
-/// The map of backends that release 0.3.0 used, with a separate entry for each slot.
-pub const UNPAGED_BACKENDS: Pinned<SlotKey, BackendValue> = Pinned::new("backends");
 pub const MEMBERS: Pinned<Member, u32> = Pinned::new("members");
 pub const UDP_CONNECTIONS: Pinned<Cookie, Member> = Pinned::new("udp_connections");
 pub const TCP_CONNECTIONS: Pinned<Cookie, TcpConnection> = Pinned::new("tcp_connections");

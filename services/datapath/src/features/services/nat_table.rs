@@ -22,9 +22,9 @@ use contents::{CHECKSUM, Contents, Previous};
 use entry::Entry;
 use stale::Stale;
 
-/// The table's name. It does not describe the table, but makes a rollback to release 0.8.0 safe. A
-/// 0.8.0 agent deletes any table with this name at startup. Under another name, the table would
-/// stay in the kernel with outdated Service rules.
+/// The table's name, which does not describe the table. Keep it: an agent of 0.9.0 knows the table
+/// by this name. Under another name, a rollback would leave the table in the kernel with outdated
+/// Service rules.
 const NAME: &str = "berth-nat-bypass";
 
 /// Writes the Service table in the calling thread's network namespace.
@@ -62,13 +62,6 @@ impl NatTable {
             id()
         );
         Self::exists().ok()?.then_some(line)
-    }
-
-    /// Returns true if some Service's external address is not translated for clients outside the
-    /// cluster. This happens if the operator or a server is too old to report the Service's
-    /// `loadBalancerSourceRanges`.
-    pub fn has_untranslated(&self) -> bool {
-        self.contents.has_untranslated()
     }
 
     /// Checks whether another program has flushed or deleted the table. If so, the next `write`

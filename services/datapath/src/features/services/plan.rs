@@ -167,14 +167,15 @@ impl PortPlanner<'_> {
         if service.external_local {
             nearest.outside = Outside::LocalBackends(local.backends);
         }
-        let external = service.external_ips.iter();
-        for address in external.filter_map(|text| parse_address(text)) {
-            let mut target = nearest.clone();
-            match &service.load_balancer {
-                Some(balancer) => target.source_ranges = self.source_ranges(balancer, address),
-                None => target.outside = Outside::NotTranslated,
+        // Without the load balancer's settings the allowed clients are unknown, so the external
+        // addresses stay closed.
+        if let Some(balancer) = &service.load_balancer {
+            let external = service.external_ips.iter();
+            for address in external.filter_map(|text| parse_address(text)) {
+                let mut target = nearest.clone();
+                target.source_ranges = self.source_ranges(balancer, address);
+                add(address, port.port, Kind::External, &target);
             }
-            add(address, port.port, Kind::External, &target);
         }
         for any in [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()] {
             add(any, port.node_port, Kind::NodePort, &nearest);

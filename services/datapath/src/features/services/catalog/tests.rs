@@ -20,6 +20,7 @@ fn service(name: &str, cluster_ip: &str) -> ServiceFact {
         name: name.into(),
         cluster_ips: vec![cluster_ip.into()],
         ports: ports.map(|one| port(one.as_str_name(), one)).into(),
+        load_balancer: Some(Default::default()),
         ..ServiceFact::default()
     }
 }
@@ -346,12 +347,11 @@ fn the_api_server_keeps_its_last_endpoints() {
     }
 }
 
-/// Promise: an external address stays closed to outside callers while an older operator or server
-/// does not report its source ranges. With that report, only the load balancer's address is guarded.
+/// Promise: an external address is not translated unless its source ranges are known. With them,
+/// only the load balancer's address is guarded.
 #[test]
 fn unknown_source_ranges_open_nothing() {
-    use crate::features::services::frontend::Outside;
-    let target = |load_balancer, at| {
+    let ranges = |load_balancer, at| {
         let service = ServiceFact {
             external_ips: vec!["192.0.2.10".into(), "192.0.2.20".into()],
             load_balancer,
@@ -359,22 +359,21 @@ fn unknown_source_ranges_open_nothing() {
         };
         let mut catalog = Catalog::new("node-1".into());
         catalog.apply([update(vec![service], Vec::new())]);
-        let (_, target) = catalog.nat_target(frontend(at, false)).expect("a frontend");
-        (
-            target.outside,
-            Vec::from_iter(target.source_ranges.iter().map(ToString::to_string)),
-        )
+        let (_, target) = catalog.nat_target(frontend(at, false))?;
+        Some(Vec::from_iter(
+            target.source_ranges.iter().map(ToString::to_string),
+        ))
     };
     let balancer = berth_proto::v1::LoadBalancerFact {
         addresses: vec!["192.0.2.20".into()],
         source_ranges: vec![" 203.0.113.9/24 ".into(), "2001:db8::/32".into()],
         health_check_port: 0,
     };
-    assert_eq!(target(None, "192.0.2.20:80").0, Outside::NotTranslated);
-    let guarded = (Outside::SameBackends, vec!["203.0.113.0/24".to_owned()]);
-    assert_eq!(target(Some(balancer.clone()), "192.0.2.20:80"), guarded);
+    assert_eq!(ranges(None, "192.0.2.20:80"), None);
+    let guarded = vec!["203.0.113.0/24".to_owned()];
     assert_eq!(
-        target(Some(balancer), "192.0.2.10:80"),
-        (Outside::SameBackends, Vec::new())
+        ranges(Some(balancer.clone()), "192.0.2.20:80"),
+        Some(guarded)
     );
+    assert_eq!(ranges(Some(balancer), "192.0.2.10:80"), Some(Vec::new()));
 }

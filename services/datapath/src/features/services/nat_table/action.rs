@@ -34,8 +34,6 @@ pub enum Action {
     /// Drops the packet, because the Service's traffic policy is `Local` and the Service has no
     /// endpoint on this node.
     Drop,
-    /// Leaves the connection's destination unchanged.
-    Skip,
     /// Drops the packet unless its source is in one of these networks.
     Guard(Box<[IpNet]>),
     /// Records the backend to which the packet was translated, for session affinity.
@@ -74,7 +72,6 @@ impl Action {
             Self::Pick(pick) => pick.chain_name(),
             Self::Refuse => "no_endpoints".into(),
             Self::Drop => "no_local_endpoints".into(),
-            Self::Skip => "not_translated".into(),
             Self::Guard(ranges) => format!("source_ranges_{:016x}", stable_hash(ranges)),
             Self::Remember { is_ipv6, seconds } => {
                 format!("{}_{seconds}s", maps::affinities(*is_ipv6))
@@ -87,7 +84,6 @@ impl Action {
             Self::Pick(pick) => pick.rules(),
             Self::Refuse => vec![[Step::Goto(REFUSE.into())].into()],
             Self::Drop => vec![[Step::Drop].into()],
-            Self::Skip => vec![[Step::Accept].into()],
             Self::Guard(ranges) => {
                 let allowed = ranges.iter().map(|range| {
                     let family = Step::family(range.addr().is_ipv6());

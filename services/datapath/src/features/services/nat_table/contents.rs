@@ -106,12 +106,6 @@ impl Contents {
         }
     }
 
-    /// Returns true if some frontend is not translated for clients outside the cluster, because its
-    /// Service's `loadBalancerSourceRanges` are unknown.
-    pub fn has_untranslated(&self) -> bool {
-        self.chains.contains_key(&Action::Skip)
-    }
-
     /// Picks the Service CIDRs out of `networks`. A network counts as a Service CIDR if all of
     /// these are true:
     /// - It contains a cluster IP.

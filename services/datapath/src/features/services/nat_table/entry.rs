@@ -43,13 +43,9 @@ impl Entry {
         };
         let mut actions = vec![(Map::All, choose(&target.backends, mode))];
         let mut local_backends = Packed::default();
-        match &target.outside {
-            Outside::SameBackends => {}
-            Outside::LocalBackends(backends) => {
-                actions.push((Map::Outside, choose(backends, Mode::Local)));
-                local_backends = Packed::new(backends);
-            }
-            Outside::NotTranslated => actions.push((Map::Outside, Action::Skip)),
+        if let Outside::LocalBackends(backends) = &target.outside {
+            actions.push((Map::Outside, choose(backends, Mode::Local)));
+            local_backends = Packed::new(backends);
         }
         let ranges = &target.source_ranges;
         if !ranges.is_empty() && ranges.iter().all(|range| range.prefix_len() > 0) {
