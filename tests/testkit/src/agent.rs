@@ -92,7 +92,7 @@ impl Agent {
 
     /// Where the plugin leaves a DEL of this container's eth0 while nobody answers.
     pub fn left(&self, container: &str) -> PathBuf {
-        let file = format!("agent.sock.dels/{container}:eth0");
+        let file = format!("agent.sock.dels/{container}:eth0.del");
         self.folder.path().join(file)
     }
 
