@@ -5,13 +5,15 @@
 //! by its bytes. A crash can leave a partial record at the end. That record was never acknowledged,
 //! and is cut off at the next start. The journal does not interpret the records.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+
+use berth_conventions::atomic_file;
 
 /// The size of a record's header, which holds its length and checksum.
 const HEADER_BYTES: usize = 8;
+/// The mode of a replaced journal. The saved cluster state contains BGP passwords.
 const OWNER_ONLY: u32 = 0o600;
 
 /// An open journal file. Only one process may use it at a time.
@@ -89,15 +91,22 @@ impl Journal {
         Ok((journal, records))
     }
 
-    /// Opens a journal and atomically replaces its records, without reading the old ones.
+    /// Creates a journal with these records, and atomically replaces any file at `path`.
     pub fn create(path: &Path, records: impl IntoIterator<Item = Vec<u8>>) -> io::Result<Self> {
-        let mut journal = Self {
+        let mut length = 0;
+        let file = atomic_file::write_with(path, OWNER_ONLY, |file| {
+            for record in records {
+                let bytes = frame(&record)?;
+                file.write_all(&bytes)?;
+                length += bytes.len() as u64;
+            }
+            Ok(())
+        })?;
+        Ok(Self {
             path: path.to_owned(),
-            file: OpenOptions::new().append(true).create(true).open(path)?,
-            length: 0,
-        };
-        journal.replace(records)?;
-        Ok(journal)
+            file,
+            length,
+        })
     }
 
     /// Returns the size of the file in bytes.
@@ -136,30 +145,21 @@ impl Journal {
     /// Atomically replaces all records. After a crash, the file has either the old records or the
     /// new ones.
     pub fn replace(&mut self, records: impl IntoIterator<Item = Vec<u8>>) -> io::Result<()> {
-        let temporary = self.path.with_extension("new");
-        // Make the file readable only by its owner, because the saved cluster state contains BGP
-        // passwords. Set the mode explicitly too, since a crash may have left a temporary file with
-        // another mode.
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(OWNER_ONLY)
-            .open(&temporary)?;
-        file.set_permissions(Permissions::from_mode(OWNER_ONLY))?;
-        let mut length = 0;
-        for record in records {
-            let bytes = frame(&record)?;
-            file.write_all(&bytes)?;
-            length += bytes.len() as u64;
+        match Self::create(&self.path, records) {
+            Ok(journal) => {
+                *self = journal;
+                Ok(())
+            }
+            Err(error) => {
+                // The file was replaced all the same if only the sync of its folder failed. So
+                // reopen it, or later records would be appended to a deleted file.
+                if let Ok(file) = OpenOptions::new().append(true).open(&self.path) {
+                    self.length = file.metadata()?.len();
+                    self.file = file;
+                }
+                Err(error)
+            }
         }
-        file.sync_all()?;
-        fs::rename(&temporary, &self.path)?;
-        // Switch to the new file even if the folder sync below fails, because the rename has
-        // already made it the current one.
-        self.file = file;
-        self.length = length;
-        sync_folder(&self.path)
     }
 
     fn cut(&mut self) -> io::Result<()> {

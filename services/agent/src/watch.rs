@@ -11,6 +11,7 @@ pub use updates::Batch;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use berth_client::Client;
 use berth_proto::v1::RefusalCode;
 use prost::Message;
@@ -25,10 +26,19 @@ use updates::Updates;
 
 /// The timeout for opening a stream. It also limits the wait for the first session.
 pub const OPENED_WITHIN: Duration = Duration::from_secs(5);
-/// The first pause before reopening a stream. It doubles after each failure.
-pub const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The first pause before reopening a stream.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// The longest pause before reopening a stream.
 pub const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// Returns the pauses between attempts to reopen a stream, which double up to [`LONGEST_PAUSE`].
+pub fn pauses() -> impl Iterator<Item = Duration> {
+    ExponentialBuilder::new()
+        .with_min_delay(FIRST_PAUSE)
+        .with_max_delay(LONGEST_PAUSE)
+        .without_max_times()
+        .build()
+}
 
 /// The behaviour that is specific to one stream from the servers: routes, policies or Services.
 pub trait Handler {
@@ -96,7 +106,7 @@ pub async fn run<H: Handler>(
     let client = client
         .tracking(session.ledger.clone())
         .within(OPENED_WITHIN);
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = pauses();
     let mut switches = *session.ledger.switches.borrow();
     loop {
         let before = std::mem::replace(&mut switches, *session.ledger.switches.borrow());
@@ -107,7 +117,7 @@ pub async fn run<H: Handler>(
         handler.interrupted();
         let previous = status.interrupt(reason.clone());
         if previous.is_none() {
-            pause = FIRST_PAUSE;
+            backoff = pauses();
         }
         if previous.as_ref() != Some(&reason) {
             let noun = H::RESOURCE.noun();
@@ -117,8 +127,8 @@ pub async fn run<H: Handler>(
             );
         }
         let mut later = session.ledger.switches.subscribe();
+        let pause = backoff.next().unwrap_or(LONGEST_PAUSE);
         drop(timeout(pause, later.wait_for(|now| *now != switches)).await);
-        pause = LONGEST_PAUSE.min(pause * 2);
     }
 }
 

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 use std::future::pending;
-use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind::WouldBlock;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::select;
@@ -135,20 +135,20 @@ impl PeerTask {
         let host = self.host.clone();
         let name = self.name.clone();
         let mut reporter = Reporter::new(&name, |status| host.report(&name, Some(status)));
-        let mut backoff = RETRY_MIN;
+        let mut backoff = pauses(RETRY_MIN);
         loop {
             let mut connection = None;
             let outcome = self.attempt(peer, &mut connection, &mut reporter).await;
             if reporter.is_stable() {
-                backoff = RETRY_MIN;
+                backoff = pauses(RETRY_MIN);
             }
             match &outcome {
                 Err(Error::Notified {
                     code: Code::BAD_CAPABILITY,
                     ..
                 }) => self.refusals += 1,
-                Err(Error::NewFamily) => backoff = RETRY_MIN,
-                Err(error) if error.is_rival() => backoff = RETRY_BESIDE_RIVAL,
+                Err(Error::NewFamily) => backoff = pauses(RETRY_MIN),
+                Err(error) if error.is_rival() => backoff = pauses(RETRY_BESIDE_RIVAL),
                 _ => {}
             }
             let code = match &outcome {
@@ -162,7 +162,7 @@ impl PeerTask {
                 socket::close(connection.stream, &connection.session.close(code)).await;
             }
             select! {
-                () = sleep(jitter(backoff)) => backoff = RETRY_MAX.min(backoff * 2),
+                () = sleep(backoff.next().unwrap_or(RETRY_MAX)) => {}
                 () = self.until_changed(peer) => return,
             }
         }
@@ -349,8 +349,13 @@ impl Connection {
     }
 }
 
-/// Returns a random duration between three quarters of `time` and all of it, so that the nodes do
-/// not all reconnect to a router at once.
-fn jitter(time: Duration) -> Duration {
-    time * (75 + (RandomState::new().hash_one(time) % 26) as u32) / 100
+/// Returns the pauses before reconnecting, which double from `first` up to [`RETRY_MAX`]. Each is
+/// shortened by up to a quarter at random, so that the nodes do not all reconnect at once.
+fn pauses(first: Duration) -> impl Iterator<Item = Duration> {
+    ExponentialBuilder::new()
+        .with_min_delay(first)
+        .with_max_delay(RETRY_MAX)
+        .without_max_times()
+        .build()
+        .map(|pause| pause * fastrand::u32(75..=100) / 100)
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::kernel::foreign::ForeignRule;
 use crate::kernel::monitor::Source;
@@ -135,7 +135,7 @@ impl<T> Cached<T> {
         version: Option<u64>,
         read: impl FnOnce() -> Result<T, E>,
     ) -> Result<Arc<T>, E> {
-        let mut known = locked(&self.0);
+        let mut known = self.0.lock();
         if let Some(reading) = &*known
             && version.is_some()
             && reading.version >= version
@@ -151,12 +151,6 @@ impl<T> Cached<T> {
         });
         Ok(value)
     }
-}
-
-/// Locks a mutex even if it is poisoned. That is safe here, because a panic cannot leave any of the
-/// protected values partly updated.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use berth_conventions::atomic_file::DRAFT_SUFFIX;
 use berth_proto::v1::{AttachmentKey, ReleaseRequest};
 use prost::Message;
 use tokio::task::spawn_blocking;
@@ -65,8 +66,9 @@ impl Spool {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            if name.starts_with('.') {
-                // Skip this temporary file, because the CNI plugin has not finished writing it.
+            if name.ends_with(DRAFT_SUFFIX) || name.starts_with('.') {
+                // Skip a draft, because the CNI plugin has not finished writing it. The plugin of
+                // 0.9.0 names its drafts with a leading dot.
                 continue;
             }
             match ReleaseRequest::decode(&fs::read(&path)?[..]) {

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::clock::boot_time_ms;
-use crate::journal;
+use crate::journal::{self, Journal};
 use crate::kernel::links::Links;
 use crate::pods::Pods;
 use lookup::Lookup;
@@ -40,13 +40,6 @@ const HELD_BYTES_MAX: usize = 500 << 10;
 /// The saved revision must not get too old. After a restart, any allowed peer whose address was
 /// allocated after that revision would lose its access.
 const SAVE_EVERY_MS: u64 = 10_000;
-/// An invalid record that we put first in the policy file, so that older agents cannot read the
-/// file.
-///
-/// It is written if the file has rules that several pods share. An older agent does not understand
-/// those, and would block the pods that use them. If it cannot read the file, it leaves the
-/// kernel's rules as they are.
-const NOT_FOR_OLDER_AGENTS: &[u8] = &[0];
 
 pub struct Policy {
     pods: &'static Pods,
@@ -266,21 +259,13 @@ pub(crate) fn load(file: &Path) -> Option<NodeState> {
     Some(state)
 }
 
+/// Reads a policy file. The state is its last record, because 0.9.0 stored a marker before it.
 fn read_update(file: &Path) -> Option<PolicyUpdate> {
     let records = journal::read(&fs::read(file).ok()?).records;
     PolicyUpdate::decode(&records.last()?[..]).ok()
 }
 
-/// Atomically replaces a policy file, without syncing it to disk. A sync is not needed: if the
-/// machine crashes, its pods are gone anyway. At worst the file is then damaged, and new pods start
-/// with their traffic blocked.
+/// Atomically replaces a policy file.
 fn save(file: &Path, update: &PolicyUpdate) -> io::Result<()> {
-    let temporary = file.with_extension("new");
-    let mut bytes = Vec::new();
-    if !update.shared_rules.is_empty() {
-        bytes.extend(journal::frame(NOT_FOR_OLDER_AGENTS)?);
-    }
-    bytes.extend(journal::frame(&update.encode_to_vec())?);
-    fs::write(&temporary, bytes)?;
-    fs::rename(temporary, file)
+    Journal::create(file, [update.encode_to_vec()]).map(drop)
 }

@@ -91,6 +91,19 @@ fn a_replacement_is_whole_or_not_at_all() {
     assert_eq!(found, [b"new".as_slice(), b"newer", b"newest"]);
 }
 
+/// Promise: after a failed replacement, the journal keeps its old records and takes new ones.
+#[test]
+fn a_failed_replacement_loses_nothing() {
+    let folder = folder();
+    let path = folder.path().join("journal");
+    let mut journal = Journal::create(&path, [b"old".to_vec()]).expect("there is room");
+    fs::create_dir(path.with_extension("new")).expect("a folder in the draft's place");
+    assert!(journal.replace([b"lost".to_vec()]).is_err());
+    journal.append(b"later").expect("there is room");
+    let (_, found) = Journal::open(&path).expect("it opens");
+    assert_eq!(found, [b"old".as_slice(), b"later"]);
+}
+
 /// Promise (negative control): without the checksum a torn record would be taken for a whole one; with it a changed byte is seen.
 #[test]
 fn a_changed_byte_is_seen() {

@@ -36,7 +36,7 @@ pub(super) fn looks_like(key: &str, known: &str) -> bool {
     let plural = |text: &str| text.trim_end_matches('s').to_owned();
     let swapped =
         known.len() >= ONE_TYPO_MIN_BYTES && sorted_letters(&key) == sorted_letters(&known);
-    plural(&key) == plural(&known) || swapped || distance(&key, &known) <= max_typos
+    plural(&key) == plural(&known) || swapped || strsim::levenshtein(&key, &known) <= max_typos
 }
 
 /// Returns the text's letters in sorted order, so that words with swapped letters compare equal.
@@ -51,26 +51,9 @@ fn normalize(text: &str) -> String {
     letters.map(|c| c.to_ascii_lowercase()).collect()
 }
 
-/// Returns the Levenshtein distance: the number of letters to insert, delete or replace to turn one
-/// text into the other.
-fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (at, letter) in left.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = at + 1;
-        for (column, other) in right.iter().enumerate() {
-            let replaced = diagonal + usize::from(letter != *other);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(row[column] + 1).min(diagonal + 1);
-        }
-    }
-    row[right.len()]
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{distance, looks_like};
+    use super::looks_like;
 
     /// Promise: slips of ours are found, and the keys of other address plugins are left alone.
     #[test]
@@ -99,6 +82,5 @@ mod tests {
                 assert!(!looks_like(other, known), "{other} {known}");
             }
         }
-        assert_eq!(distance("kitten", "sitting"), 3);
     }
 }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use berth_conventions::atomic_file;
 use ipnet::IpNet;
 use tracing::info;
 
@@ -116,9 +117,7 @@ impl ReversePathFilters {
             .loosened
             .iter()
             .map(|(link, value)| format!("{} {link} {value}\n", self.boot_id));
-        let draft = self.file.with_extension("new");
-        fs::write(&draft, String::from_iter(lines))
-            .and_then(|()| fs::rename(&draft, &self.file))
+        atomic_file::write(&self.file, 0o644, String::from_iter(lines))
             .during(format_args!("write {}", self.file.display()))?;
         self.is_saved = true;
         Ok(())

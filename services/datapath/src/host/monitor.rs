@@ -13,7 +13,6 @@ use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::retry_on_intr;
 use tracing::warn;
 
-use super::locked;
 use crate::kernel::monitor::{HostChanges, RuleFilter, Source, drain, is_pods_route};
 
 /// The kinds of kernel notification. Each kind's index in this array is also its key in the epoll
@@ -80,7 +79,7 @@ impl Monitor {
     /// Registers `listener` to be called after each change of this kind. The listener must not
     /// block.
     pub fn listen(&self, topic: Topic, listener: impl Fn(&HostChanges) + Send + 'static) {
-        locked(&self.listeners).push((topic, Box::new(listener)));
+        self.listeners.lock().push((topic, Box::new(listener)));
         for source in SOURCES.into_iter().filter(|source| {
             topic_of(*source) == topic
                 || *source == Source::Nftables && matches!(topic, Topic::Nat | Topic::OwnTables)
@@ -128,7 +127,7 @@ impl Monitor {
         let subscription =
             self.subscriptions[source as usize].get_or_init(|| self.open_source(source));
         let Subscription { socket, version } = subscription.as_ref()?;
-        let mut version = locked(version);
+        let mut version = version.lock();
         let mut changes = HostChanges::default();
         let mut has_changed = false;
         drain(socket, |message| {
@@ -156,7 +155,7 @@ impl Monitor {
     }
 
     pub(super) fn rule_filter(&self) -> MutexGuard<'_, RuleFilter> {
-        locked(&self.rule_filter)
+        self.rule_filter.lock()
     }
 
     fn open_source(&self, source: Source) -> Option<Subscription> {
@@ -181,7 +180,7 @@ impl Monitor {
     }
 
     fn notify_listeners(&self, topic: Topic, changes: &HostChanges) {
-        for (wanted, listener) in locked(&self.listeners).iter() {
+        for (wanted, listener) in self.listeners.lock().iter() {
             if *wanted == topic {
                 listener(changes);
             }

@@ -17,7 +17,7 @@ use super::search::LATE_MS;
 use crate::clock::{boot_time_ms, wall_ms};
 use crate::features::policy::{Policy, report};
 use crate::session::Session;
-use crate::watch::{FIRST_PAUSE, LONGEST_PAUSE, OPENED_WITHIN, wait_for_session};
+use crate::watch::{LONGEST_PAUSE, OPENED_WITHIN, pauses, wait_for_session};
 
 /// The timeout for a flow query that does not specify one.
 const USUAL_TIMEOUT_MS: u64 = 8_000;
@@ -41,14 +41,14 @@ pub async fn serve(
     wait_for_session(session).await;
     let client = client.within(OPENED_WITHIN);
     let node = &session.identity.node;
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = pauses();
     loop {
         let reason = match client
             .watch_flow_queries(WatchFlowQueriesRequest { node: node.clone() })
             .await
         {
             Ok(queries) => {
-                pause = FIRST_PAUSE;
+                backoff = pauses();
                 let (sender, waiting) = mpsc::channel(WAITING_MAX);
                 let Err(reason) = tokio::select! {
                     ended = receive_all(flows, queries, &sender) => ended,
@@ -62,8 +62,7 @@ pub async fn serve(
             reason,
             "the leader's queries for flows were interrupted; reconnecting"
         );
-        sleep(pause).await;
-        pause = LONGEST_PAUSE.min(pause * 2);
+        sleep(backoff.next().unwrap_or(LONGEST_PAUSE)).await;
     }
 }
 

@@ -363,10 +363,13 @@ fn a_merge_survives_a_crash() {
     }
     let oldest = folder.join("5000");
     let bytes = fs::read(&oldest).expect("a segment");
-    fs::write(folder.join("merging"), &bytes).expect("written");
+    let drafts = ["merging", "5000_9000_1.new"].map(|name| folder.join(name));
+    for draft in &drafts {
+        fs::write(draft, &bytes).expect("written");
+    }
     assert_eq!(calls(&search_disk(folder, 0, 60)), 1_200);
     Compactor::new(folder, SIZE_BYTES).run(0).expect("merged");
-    assert!(!oldest.exists());
+    assert!(!oldest.exists() && !drafts.iter().any(|draft| draft.exists()));
     fs::write(&oldest, bytes).expect("written");
     assert_eq!(calls(&search_disk(folder, 0, 60)), 1_200);
 }

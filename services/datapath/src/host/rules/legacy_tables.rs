@@ -11,7 +11,6 @@ use std::{fs, io, mem};
 use parking_lot::Mutex;
 
 use super::legacy::Listing;
-use crate::host::locked;
 use crate::host::pace::Pace;
 use crate::kernel::nftables::{Family, TableId};
 
@@ -39,11 +38,12 @@ impl LegacyTables {
         if !has_legacy_table(id) {
             return Ok(None);
         }
-        let known = &mut *locked(if id.name == "nat" {
+        let cache = if id.name == "nat" {
             &self.nat
         } else {
             &self.others
-        });
+        };
+        let known = &mut *cache.lock();
         if known.pace.is_due() {
             known.by_table.clear();
             known.pace.record_cost(mem::take(&mut known.cost));
@@ -60,7 +60,7 @@ impl LegacyTables {
     }
 
     pub fn forget(&self) {
-        locked(&self.others).by_table.clear();
+        self.others.lock().by_table.clear();
     }
 }
 

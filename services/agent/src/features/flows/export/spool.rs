@@ -10,8 +10,10 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+
+use berth_conventions::atomic_file;
 
 /// The byte position of the header's second field, which holds the offset of the first line that
 /// has not been printed yet.
@@ -54,17 +56,16 @@ impl Spool {
         until_wall_ms: u64,
         lines: impl IntoIterator<Item = impl Display>,
     ) -> io::Result<()> {
-        let temporary = self.0.with_extension("new");
-        let mut options = File::options();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = BufWriter::new(options.open(&temporary)?);
-        file.write_all(&until_wall_ms.to_le_bytes())?;
-        file.write_all(&HEADER_BYTES.to_le_bytes())?;
-        for line in lines {
-            writeln!(file, "{line}")?;
-        }
-        file.into_inner()?.sync_data()?;
-        fs::rename(temporary, &self.0)
+        let written = atomic_file::write_with(&self.0, 0o600, |file| {
+            let mut file = BufWriter::new(file);
+            file.write_all(&until_wall_ms.to_le_bytes())?;
+            file.write_all(&HEADER_BYTES.to_le_bytes())?;
+            for line in lines {
+                writeln!(file, "{line}")?;
+            }
+            file.flush()
+        });
+        written.map(drop)
     }
 
     /// Prints the lines that have not been printed yet, and returns the end time of their period.

@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use berth_conventions::atomic_file::DRAFT_SUFFIX;
 use berth_proto::v1::FlowWindow;
 use prost::Message;
 
@@ -138,6 +139,7 @@ impl Compactor {
         let Some((first, last)) = sources.first().zip(sources.last()) else {
             return Ok(());
         };
+        remove_drafts(&self.folder)?;
         check_room(
             &self.folder,
             sources.iter().map(|source| source.bytes).sum(),
@@ -152,17 +154,23 @@ impl Compactor {
         });
         let mut windows = windows.peekable();
         let merged = std::iter::from_fn(|| merge_next(&mut windows, level, exported_ms));
-        let draft = self.folder.join("merging");
-        Journal::open(&draft)?
-            .0
-            .replace(merged.map(|window| window.encode_to_vec()))?;
         let name = format!("{}_{}_{level}", first.from_wall_ms, last.last_name);
         let path = self.folder.join(name);
-        fs::rename(draft, &path)?;
-        fs::File::open(&self.folder)?.sync_all()?;
+        Journal::create(&path, merged.map(|window| window.encode_to_vec()))?;
         let mut replaced = sources.iter().filter(|source| source.path != path);
         replaced.try_for_each(|source| remove(&source.path))
     }
+}
+
+/// Removes the drafts of merges that a crash interrupted. Release 0.9.0 named its draft `merging`.
+fn remove_drafts(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.to_string_lossy().ends_with(DRAFT_SUFFIX) || path.ends_with("merging") {
+            remove(&path)?;
+        }
+    }
+    Ok(())
 }
 
 /// Repeats a step until it has nothing left to do, so that compaction keeps up with a flood. The
