@@ -17,8 +17,7 @@ const FLAPPING_FROM: usize = 2;
 /// Without a limit, a router that keeps causing new errors could fill the log or the memory.
 const LOGGED_MAX: usize = 16;
 
-/// The state of a BGP session. The variants have their names from RFC 4271, and `Debug` prints
-/// those.
+/// The state of a BGP session. The variants have their names from RFC 4271.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
     Idle,

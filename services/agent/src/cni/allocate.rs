@@ -12,7 +12,9 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use berth_proto::v1::{AllocateRequest, AllocateResponse, PodIdentity, Refusal, RefusalCode};
+use berth_proto::v1::{
+    AllocateRequest, AllocateResponse, Fencing, PodIdentity, Refusal, RefusalCode,
+};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
@@ -27,7 +29,7 @@ use crate::features::announce::conflict::Conflict;
 use crate::kernel::fence::Fences;
 use crate::kernel::neighbour;
 use crate::pods::Pods;
-use crate::pods::record::{Allocation, CLOUD, Key, assigned};
+use crate::pods::record::{Allocation, Key, assigned};
 use crate::pods::sandbox::{Sandbox, inside};
 use crate::refusal::{from_client_error, refusal};
 use crate::session::Session;
@@ -315,7 +317,7 @@ async fn finish_add(
             in time; see `berthctl session list`";
         return Err(refusal(RefusalCode::Unavailable, reason));
     }
-    if response.created && !response.standby && response.fencing != CLOUD {
+    if response.created && !response.standby && response.fencing() != Fencing::Cloud {
         announce(key.interface, allocation);
     }
     Ok(response)

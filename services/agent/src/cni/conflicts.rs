@@ -27,7 +27,7 @@ pub(super) const ATTEMPTS_MAX: usize = 16;
 pub(super) async fn find_conflict(call: &Call, response: &AllocateResponse) -> Option<Conflict> {
     // Skip the probe for a repeated ADD, and on cloud networks. Also skip it if this pod is the
     // target of a VM's live migration, because the running VM would answer the probe.
-    if !response.created || response.standby || !is_on_link(&response.fencing) {
+    if !response.created || response.standby || !is_on_link(response.fencing()) {
         return None;
     }
     let dad = &call.kernel.dad;

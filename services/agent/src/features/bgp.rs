@@ -16,7 +16,7 @@ use std::{io, thread};
 use berth_bgp::{Config, Host, Rival, Routes, State, Status};
 use berth_datapath::speakers::{OWN_PRIORITY, Peering, SpeakerWatch, source_address};
 use berth_datapath::{Outside, Problem, Settings, Uplink};
-use berth_proto::v1::{BgpPeer, BgpSession};
+use berth_proto::v1::{BgpPeer, BgpSession, BgpState};
 use ipnet::IpNet;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::time::timeout;
@@ -139,7 +139,17 @@ impl Bgp {
 }
 
 pub fn is_established(session: &BgpSession) -> bool {
-    session.state == format!("{:?}", State::Established)
+    session.state() == BgpState::Established
+}
+
+fn state_on_wire(state: State) -> BgpState {
+    match state {
+        State::Idle => BgpState::Idle,
+        State::Connect => BgpState::Connect,
+        State::OpenSent => BgpState::OpenSent,
+        State::OpenConfirm => BgpState::OpenConfirm,
+        State::Established => BgpState::Established,
+    }
 }
 
 impl Host for NodeHost {
@@ -195,7 +205,7 @@ impl Host for NodeHost {
         let session = status.map(|status| BgpSession {
             node: String::new(),
             peer: peer.to_owned(),
-            state: format!("{:?}", status.state),
+            state: state_on_wire(status.state).into(),
             since_wall_ms: status
                 .since
                 .duration_since(UNIX_EPOCH)

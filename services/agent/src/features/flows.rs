@@ -19,8 +19,7 @@ use berth_address::octets;
 use berth_conventions::reason::Reason;
 use berth_datapath::flows::{self as tables, FlowRecorder};
 use berth_datapath::{Attachment, CountedFlow, Denials, Node, Pace, Problem, Request, Settings};
-use berth_proto::flow_gap;
-use berth_proto::v1::{FlowAnswer, FlowQuery, FlowRecord, FlowStage, FlowWindow};
+use berth_proto::v1::{FlowAnswer, FlowGapCause, FlowQuery, FlowRecord, FlowStage, FlowWindow};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{debug, warn};
@@ -271,8 +270,8 @@ impl Flows {
         let late_from_ms = store
             .until_wall_ms
             .filter(|_| denials.is_late && !calls.is_incomplete);
-        let unread =
-            late_from_ms.map(|from_ms| sum::gap(flow_gap::DENIALS_FULL, from_ms, until_wall_ms, 0));
+        let unread = late_from_ms
+            .map(|from_ms| sum::gap(FlowGapCause::DenialsFull, from_ms, until_wall_ms, 0));
         let passed = calls
             .passed
             .into_iter()

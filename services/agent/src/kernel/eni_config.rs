@@ -26,6 +26,8 @@ pub struct EniConfig {
     /// One line per key that explains how it is handled, plus a note if any key changes a node
     /// pool. It never contains a secret.
     pub report: Vec<String>,
+    /// True if some key translates to a change of a node pool.
+    changes_pool: bool,
 }
 
 impl EniConfig {
@@ -59,8 +61,7 @@ impl EniConfig {
                 None => config.take(&name, &value)?,
             }
         }
-        let sets_pool = |line: &String| line.contains("berthctl pool set");
-        if config.report.iter().any(sets_pool) {
+        if config.changes_pool {
             config.report.push(POOL_OWNER_NOTE.to_owned());
         }
         Ok(config)
@@ -80,11 +81,10 @@ impl EniConfig {
                 .try_for_each(|keys| self.take_all(keys))?;
         }
         // Compare keys in lower case, because Terway's Go JSON parser ignores their case.
-        let became = keys::translate(&key.trim().to_lowercase(), value, &mut self.defaults);
-        self.report.push(format!(
-            "{key}: {}",
-            became.map_err(|reason| format!("{key}: {reason}"))?
-        ));
+        let translation = keys::translate(&key.trim().to_lowercase(), value, &mut self.defaults)
+            .map_err(|reason| format!("{key}: {reason}"))?;
+        self.changes_pool |= matches!(translation, keys::Translation::PoolCommand(_));
+        self.report.push(format!("{key}: {translation}"));
         Ok(())
     }
 }

@@ -6,16 +6,10 @@ use std::net::IpAddr;
 use berth_address::parse;
 use berth_datapath::{Attachment as Link, Owner};
 use berth_proto::v1::{
-    AllocateRequest, AllocateResponse, AttachmentKey, NodeAllocation, PodIdentity,
+    AllocateRequest, AllocateResponse, AttachmentKey, Fencing, NodeAllocation, PodIdentity,
 };
 
 use super::sandbox::Sandbox;
-
-/// The fencing mode in which the node blocks a static address when its session is not renewed.
-pub const LEASE: &str = "lease";
-/// The fencing mode for cloud networks. The cloud itself ensures that only one node can use an
-/// address, so the agent does not need to block anything.
-pub const CLOUD: &str = "cloud";
 
 /// Identifies an attachment: one interface of one sandbox in one CNI network.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,8 +71,8 @@ pub struct Allocation {
 
 /// Returns true if, with this fencing mode, another host on the node's link could be using the same
 /// address. A cloud network prevents that.
-pub fn is_on_link(fencing: &str) -> bool {
-    !fencing.is_empty() && fencing != CLOUD
+pub fn is_on_link(fencing: Fencing) -> bool {
+    !matches!(fencing, Fencing::Cloud | Fencing::Unknown)
 }
 
 pub fn assigned(response: &AllocateResponse) -> Vec<IpAddr> {
@@ -197,7 +191,7 @@ impl Allocation {
             addresses: assigned(response),
             claim: response.claim.clone(),
             handover: response.handover,
-            lease: response.fencing == LEASE,
+            lease: response.fencing() == Fencing::Lease,
             pod,
             eni: eni.unwrap_or_default(),
             invoked_at_ms,
@@ -236,7 +230,7 @@ impl From<&NodeAllocation> for Allocation {
             generation: listed.generation,
             addresses: addresses(&listed.addresses),
             claim: listed.claim.clone(),
-            lease: listed.fencing == LEASE,
+            lease: listed.fencing() == Fencing::Lease,
             pod: listed.pod.clone(),
             invoked_at_ms: listed.invoked_at_ms,
             ..Self::default()

@@ -2,7 +2,7 @@
 //! pod's interface.
 
 use berth_address::parse;
-use berth_proto::v1::{LinkOptions, PortMapping};
+use berth_proto::v1::{IpStack, LinkMode, LinkOptions, PortMapping, PortProtocol};
 use ipnet::IpNet;
 use serde_json::Value;
 
@@ -21,15 +21,23 @@ const KEYS: [&str; 8] = [
     "ipMasq",
 ];
 const MODES: [&str; 6] = [
-    "routed",
-    "shared",
-    "ipvlan",
-    "exclusive",
-    "trunk",
-    "overlay",
+    LinkMode::Routed.as_str(),
+    LinkMode::Shared.as_str(),
+    LinkMode::Ipvlan.as_str(),
+    LinkMode::Exclusive.as_str(),
+    LinkMode::Trunk.as_str(),
+    LinkMode::Overlay.as_str(),
 ];
-const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
-const STACKS: [&str; 3] = ["ipv4", "ipv6", "dual"];
+const PROTOCOLS: [&str; 3] = [
+    PortProtocol::Tcp.as_str(),
+    PortProtocol::Udp.as_str(),
+    PortProtocol::Sctp.as_str(),
+];
+const STACKS: [&str; 3] = [
+    IpStack::Ipv4.as_str(),
+    IpStack::Ipv6.as_str(),
+    IpStack::Dual.as_str(),
+];
 /// The range of MTUs that a veth device supports.
 const MTU: std::ops::RangeInclusive<u64> = 68..=65_535;
 /// The maximum length of a network interface's name on Linux.

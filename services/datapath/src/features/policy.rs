@@ -61,10 +61,6 @@ pub struct Isolation<'a> {
     pub egress: Option<&'a Rules>,
 }
 
-/// If a pod is a virtual machine, the reason that `unconfined` returns for it contains this text.
-/// See `PodFact.unconfined` in facts.proto.
-const VIRTUAL_MACHINE: &str = "virtual machine";
-
 static NO_RULES: Rules = Rules { groups: Vec::new() };
 
 impl Direction {
@@ -200,7 +196,7 @@ impl Policies {
     /// in the pod's network namespace.
     pub fn is_virtual_machine(&self, pod: &PolicyPod) -> bool {
         self.unconfined(pod)
-            .is_some_and(|cause| cause.contains(VIRTUAL_MACHINE))
+            .is_some_and(berth_proto::unconfined::is_virtual_machine)
     }
 
     /// Describes the attachment's interface called `name`, together with the policy rules of its

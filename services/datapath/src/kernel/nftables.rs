@@ -63,12 +63,19 @@ pub struct Table {
     pub chains: Vec<Chain>,
 }
 
+/// The type of a base chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChainKind {
+    Filter,
+    Nat,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
     pub name: String,
     /// The type, hook and priority of a base chain. It is `None` for a regular chain, which is
     /// reached only by jumps.
-    pub base: Option<(&'static str, Hook, i32)>,
+    pub base: Option<(ChainKind, Hook, i32)>,
     /// The chain's rules. They are reference-counted, so that an unchanged chain is cheap to clone
     /// and to compare.
     pub rules: Arc<Vec<Rule>>,
@@ -136,14 +143,14 @@ impl Chain {
 
     pub fn filter(name: &str, hook: Hook, priority: i32, rules: Vec<Rule>) -> Self {
         let name = name.to_owned();
-        let base = Some(("filter", hook, priority));
+        let base = Some((ChainKind::Filter, hook, priority));
         let rules = Arc::new(rules);
         Self { name, base, rules }
     }
 
     pub fn nat(name: &str, hook: Hook, priority: i32, rules: Vec<Rule>) -> Self {
         let name = name.to_owned();
-        let base = Some(("nat", hook, priority));
+        let base = Some((ChainKind::Nat, hook, priority));
         let rules = Arc::new(rules);
         Self { name, base, rules }
     }

@@ -13,7 +13,7 @@ use crate::model::error::{During, Error};
 /// The priority of Berth's tc filters. It is the highest possible number, so all other filters run
 /// first.
 const PRIORITY: u16 = u16::MAX;
-pub const CLSACT: &str = "clsact";
+const CLSACT: &str = "clsact";
 const NAME_PREFIX: &str = "berth_";
 const HANDLE: u32 = 98;
 
@@ -53,7 +53,33 @@ impl Side {
 #[derive(Clone, Debug)]
 pub struct Qdisc {
     pub link: u32,
-    pub kind: String,
+    pub kind: QdiscKind,
+}
+
+/// The kind of a qdisc. The variants with a name have the kernel's spelling of the kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QdiscKind {
+    /// `clsact`, which only holds filters for both directions.
+    Clsact,
+    /// `ingress`, which only holds filters for incoming packets.
+    Ingress,
+    /// `noqueue` or `noop`, which never delay a packet.
+    Queueless,
+    /// `tbf` or `htb`, with which CNI plugins limit a pod's bandwidth.
+    RateLimit(String),
+    Other(String),
+}
+
+impl From<&str> for QdiscKind {
+    fn from(name: &str) -> Self {
+        match name {
+            CLSACT => Self::Clsact,
+            "ingress" => Self::Ingress,
+            "noqueue" | "noop" => Self::Queueless,
+            "tbf" | "htb" => Self::RateLimit(name.to_owned()),
+            _ => Self::Other(name.to_owned()),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -122,7 +148,7 @@ impl Kernel {
         let request = Header::all(0, 0).encode(GET_QDISC, NLM_F_DUMP, &Attributes::new());
         let listed = self.socket.exchange(&request, |message| {
             let (Header { link, .. }, attributes) = Header::decode(message)?;
-            let kind = find_text(attributes, &[KIND])?.to_owned();
+            let kind = find_text(attributes, &[KIND])?.into();
             Some(Qdisc { link, kind })
         });
         listed.during("list the queueing disciplines")

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Node;
 use crate::kernel::Kernel;
+use crate::kernel::tc::QdiscKind;
 use crate::{Error, Owner};
 
 /// The bandwidth limits that apply to one pod.
@@ -30,18 +31,18 @@ impl Node {
         let found = own.filter_map(|request| {
             let veth = self.links.get(&request.owner)?.veth.as_ref()?;
             let bypasses_node = request.mode.direct_mac().is_some();
-            let has = |kind: &str| {
+            let has = |is_wanted: fn(&QdiscKind) -> bool| {
                 !bypasses_node
                     && qdiscs
                         .iter()
-                        .any(|qdisc| qdisc.link == veth.index && qdisc.kind == kind)
+                        .any(|qdisc| qdisc.link == veth.index && is_wanted(&qdisc.kind))
             };
             let shaping = Shaping {
-                limits_ingress: has("tbf") || has("htb"),
+                limits_ingress: has(|kind| matches!(kind, QdiscKind::RateLimit(_))),
                 // The pod's outgoing packets arrive on the ingress side of the host's veth. To
                 // limit them, the `bandwidth` plugin adds an `ingress` qdisc there, which redirects
                 // them to a separate device.
-                limits_egress: has("ingress"),
+                limits_egress: has(|kind| *kind == QdiscKind::Ingress),
                 bypasses_node,
             };
             Some((request.owner.clone(), shaping))

@@ -16,9 +16,9 @@ pub fn decode(subnet: &PodSubnet) -> Option<Outside> {
         vswitch: subnet.vswitch.clone(),
         masquerade: outside.masquerade,
         exempt: exempt.collect(),
-        announce: match outside.announce.as_str() {
-            "link" => Announce::Link,
-            "bgp" => Announce::Bgp,
+        announce: match outside.announce() {
+            v1::Announce::Link => Announce::Link,
+            v1::Announce::Bgp => Announce::Bgp,
             _ => Announce::None,
         },
         interface: Some(outside.interface.clone()).filter(|name| !name.is_empty()),
@@ -28,14 +28,14 @@ pub fn decode(subnet: &PodSubnet) -> Option<Outside> {
 
 pub fn encode(outside: &Outside) -> v1::Outside {
     let announce = match outside.announce {
-        Announce::None => "",
-        Announce::Link => "link",
-        Announce::Bgp => "bgp",
+        Announce::None => String::new(),
+        Announce::Link => v1::Announce::Link.into(),
+        Announce::Bgp => v1::Announce::Bgp.into(),
     };
     v1::Outside {
         masquerade: outside.masquerade,
         masquerade_exempt: outside.exempt.iter().map(IpNet::to_string).collect(),
-        announce: announce.into(),
+        announce,
         interface: outside.interface.clone().unwrap_or_default(),
         routers: outside.routers.iter().map(ToString::to_string).collect(),
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_proto::v1::{BgpSession, OutsideReport};
+use berth_proto::v1::{BgpSession, BgpState, OutsideReport};
 use tokio::time::timeout;
 
 use super::Announcer;
@@ -60,11 +60,8 @@ impl Announcer {
     }
 }
 
-fn states(sessions: &[BgpSession]) -> Vec<String> {
-    sessions
-        .iter()
-        .map(|session| session.state.clone())
-        .collect()
+fn states(sessions: &[BgpSession]) -> Vec<BgpState> {
+    sessions.iter().map(BgpSession::state).collect()
 }
 
 fn texts(all: impl IntoIterator<Item = impl ToString>) -> Vec<String> {

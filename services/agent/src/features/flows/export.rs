@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use berth_client::{Client, fail_open_limit};
 use berth_conventions::output;
-use berth_proto::flow_gap;
 use berth_proto::json::rfc3339;
-use berth_proto::v1::{ExportFlowsRequest, Flow, ListFlowsResponse};
+use berth_proto::v1::{
+    ExportFlowsRequest, Flow, FlowEndKind, FlowGapCause, FlowVerdict, ListFlowsResponse,
+};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -126,12 +127,14 @@ impl Exporter {
         while from_wall_ms < end_wall_ms {
             let until_wall_ms = end_wall_ms.min(from_wall_ms + length_ms);
             let listing = self.list(from_wall_ms, until_wall_ms - 1).await?;
-            let has_gap = |cause: &str| listing.gaps.iter().any(|gap| gap.cause == cause);
-            if (has_gap(flow_gap::CUT) || has_gap(flow_gap::TIMEOUT)) && length_ms > PERIOD_MIN_MS {
+            let has_gap = |cause| listing.gaps.iter().any(|gap| gap.cause() == cause);
+            if (has_gap(FlowGapCause::Cut) || has_gap(FlowGapCause::Timeout))
+                && length_ms > PERIOD_MIN_MS
+            {
                 length_ms /= 2;
                 continue;
             }
-            if has_gap(flow_gap::NO_ANSWER) || has_gap(flow_gap::TIMEOUT) {
+            if has_gap(FlowGapCause::NoAnswer) || has_gap(FlowGapCause::Timeout) {
                 return Err("the leader did not get this node's records".into());
             }
             from_wall_ms = self.write(Some(listing)).await?;
@@ -214,6 +217,8 @@ fn lines(node: &str, listing: &ListFlowsResponse) -> impl Iterator<Item = Value>
 /// knows whether the connection was allowed in.
 fn is_duplicate(flow: &Flow, node: &str) -> bool {
     let destination = flow.destination.as_ref();
-    flow.verdict != "denied"
-        && destination.is_some_and(|end| end.kind == "pod" && !end.node.eq_ignore_ascii_case(node))
+    flow.verdict() != FlowVerdict::Denied
+        && destination.is_some_and(|end| {
+            end.kind() == FlowEndKind::Pod && !end.node.eq_ignore_ascii_case(node)
+        })
 }

@@ -4,8 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use berth_proto::flow_gap;
-use berth_proto::v1::{FlowRecord, FlowWindow};
+use berth_proto::v1::{FlowGapCause, FlowRecord, FlowWindow};
 use prost::bytes::Bytes;
 
 use super::sum::{add_gap, gap};
@@ -104,7 +103,7 @@ impl Flood {
             .reduce(|sum, calls| sum + calls)
         {
             let lost = gap(
-                flow_gap::FULL,
+                FlowGapCause::Full,
                 window.from_wall_ms,
                 window.until_wall_ms,
                 calls,

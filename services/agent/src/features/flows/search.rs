@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use berth_address::{AddressRange, from_octets, merge};
-use berth_proto::flow_gap::{self, CLOCKS_DIFFER_MS};
+use berth_proto::flow_gap::CLOCKS_DIFFER_MS;
 use berth_proto::v1::{
-    FlowAnswer, FlowGap, FlowQuery, FlowRecord, FlowSelector, FlowStage, FlowWindow,
+    FlowAnswer, FlowGap, FlowGapCause, FlowQuery, FlowRecord, FlowSelector, FlowStage, FlowWindow,
 };
 
 use super::sum::{Sum, add_gap, gap, gaps_of, slack_ms};
@@ -96,15 +96,15 @@ impl<'a> Search<'a> {
         now_wall_ms: impl FnOnce() -> u64,
     ) -> FlowAnswer {
         let mut covered_from_ms = self.needed_until_ms;
-        let mut cause_of_rest = flow_gap::NOT_RECORDED;
+        let mut cause_of_rest = FlowGapCause::NotRecorded;
         for window in windows {
             if is_overdue() {
-                cause_of_rest = flow_gap::TIMEOUT;
+                cause_of_rest = FlowGapCause::Timeout;
                 break;
             }
             if window.until_wall_ms < covered_from_ms {
                 self.add_gap(gap(
-                    flow_gap::NOT_RECORDED,
+                    FlowGapCause::NotRecorded,
                     window.until_wall_ms,
                     covered_from_ms,
                     0,
@@ -116,7 +116,7 @@ impl<'a> Search<'a> {
             }
             self.add_records(window);
         }
-        if self.from_wall_ms < covered_from_ms || cause_of_rest == flow_gap::TIMEOUT {
+        if self.from_wall_ms < covered_from_ms || cause_of_rest == FlowGapCause::Timeout {
             let until_ms = covered_from_ms.max(self.from_wall_ms);
             self.add_gap(gap(cause_of_rest, self.from_wall_ms, until_ms, 0));
         }
@@ -169,7 +169,7 @@ impl<'a> Search<'a> {
                     add_gap(
                         &mut self.gaps,
                         gap(
-                            flow_gap::CUT,
+                            FlowGapCause::Cut,
                             new.first_wall_ms,
                             new.lingers_until_ms(),
                             calls,

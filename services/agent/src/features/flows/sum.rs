@@ -1,8 +1,8 @@
 //! Adds up flow records. Also combines gaps, which are the periods for which records are missing.
 //! Both searching and merging use this module. It does no I/O.
 
-use berth_proto::flow_gap::{self, CLOCKS_DIFFER_MS};
-use berth_proto::v1::{FlowGap, FlowRecord, FlowWindow};
+use berth_proto::flow_gap::CLOCKS_DIFFER_MS;
+use berth_proto::v1::{FlowGap, FlowGapCause, FlowRecord, FlowWindow};
 
 /// When flow records are merged, time is divided into slots of this length. A merged record does
 /// not extend past the end of its slot.
@@ -95,7 +95,7 @@ impl Sum {
     }
 }
 
-pub fn gap(cause: &str, from_wall_ms: u64, until_wall_ms: u64, missed: u64) -> FlowGap {
+pub fn gap(cause: FlowGapCause, from_wall_ms: u64, until_wall_ms: u64, missed: u64) -> FlowGap {
     FlowGap {
         cause: cause.into(),
         from_wall_ms,
@@ -121,16 +121,16 @@ pub fn gaps_of(window: &FlowWindow) -> Vec<FlowGap> {
     let is_skewed = window.clock_offset_ms.unsigned_abs() > CLOCKS_DIFFER_MS;
     let mut gaps = window.gaps.clone();
     for (cause, applies, missed) in [
-        (flow_gap::NOT_RECORDED, window.is_incomplete, 0),
+        (FlowGapCause::NotRecorded, window.is_incomplete, 0),
         (
-            flow_gap::OPEN_UNKNOWN,
+            FlowGapCause::OpenUnknown,
             !window.knows_open && !window.is_incomplete,
             0,
         ),
-        (flow_gap::CLOCK, is_skewed, 0),
-        (flow_gap::FULL, window.missed > 0, window.missed),
+        (FlowGapCause::Clock, is_skewed, 0),
+        (FlowGapCause::Full, window.missed > 0, window.missed),
         (
-            flow_gap::DENIALS_FULL,
+            FlowGapCause::DenialsFull,
             window.missed_denials > 0,
             window.missed_denials,
         ),
@@ -143,11 +143,11 @@ pub fn gaps_of(window: &FlowWindow) -> Vec<FlowGap> {
 /// Adds a gap (a period with missing flow records) to the list. If it touches the last gap with the
 /// same cause, the two are merged. Gaps caused by a truncated answer are always merged into one.
 pub fn add_gap(gaps: &mut Vec<FlowGap>, new: FlowGap) {
-    let must_join = gaps.len() >= GAPS_MAX || new.cause == flow_gap::CUT;
+    let must_join = gaps.len() >= GAPS_MAX || new.cause() == FlowGapCause::Cut;
     let touches = |old: &FlowGap| {
         old.from_wall_ms <= new.until_wall_ms && new.from_wall_ms <= old.until_wall_ms
     };
-    match gaps.iter_mut().rfind(|old| old.cause == new.cause) {
+    match gaps.iter_mut().rfind(|old| old.cause() == new.cause()) {
         Some(old) if must_join || touches(old) => {
             old.from_wall_ms = old.from_wall_ms.min(new.from_wall_ms);
             old.until_wall_ms = old.until_wall_ms.max(new.until_wall_ms);

@@ -1,10 +1,11 @@
 //! Translates each of Terway's configuration keys into a Berth setting or command.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use berth_address::parse;
 use berth_conventions::terway::{pool_flag, why_ignored};
-use berth_proto::v1::{LinkOptions, PodRoute};
+use berth_proto::v1::{IpStack, LinkOptions, PodRoute};
 use serde_json::{Map, Value};
 
 /// Several of Terway's keys can translate to the same flag of `berthctl pool set`. This returns the
@@ -18,25 +19,50 @@ pub fn merged(key: &str, keys: &Map<String, Value>) -> Option<Value> {
     Some(Value::from_iter(all))
 }
 
-/// Translates one of Terway's configuration keys, and returns a line for the user. The line says
-/// that the key was applied to `defaults`, that it was ignored, or which command to run for it.
-pub fn translate(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<String, String> {
+/// The result of translating one of Terway's configuration keys.
+pub enum Translation {
+    /// The key has no effect, for this reason.
+    Ignored(String),
+    /// The key has become this default of the pods' interfaces.
+    Applied(String),
+    /// The key becomes these flags of `berthd`.
+    ServerCommand(String),
+    /// The key becomes these commands, which change a node pool.
+    PoolCommand(String),
+}
+
+impl fmt::Display for Translation {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ignored(reason) => write!(formatter, "ignored: {reason}"),
+            Self::Applied(setting) => write!(formatter, "applied as {setting}"),
+            Self::ServerCommand(command) | Self::PoolCommand(command) => {
+                write!(formatter, "run: {command}")
+            }
+        }
+    }
+}
+
+/// Translates one of Terway's configuration keys, and applies it to `defaults` if it belongs there.
+pub fn translate(
+    key: &str,
+    value: &Value,
+    defaults: &mut LinkOptions,
+) -> Result<Translation, String> {
     if let Some(why) = why_ignored(key) {
-        return Ok(format!("ignored: {why}"));
+        return Ok(Translation::Ignored(why.into()));
     }
     if words(value).is_empty() {
-        return Ok("ignored: the value is empty".into());
+        return Ok(Translation::Ignored("the value is empty".into()));
     }
     if key == "eniip_virtual_type" {
         return Ok(virtual_type(&words(value).concat()));
     }
     if let Some(applied) = apply(key, value, defaults)? {
-        return Ok(format!("applied as {applied}"));
+        return Ok(Translation::Applied(applied));
     }
-    Ok(command(key, value).map_or_else(
-        || "ignored: unknown key; check its spelling".into(),
-        |command| format!("run: {command}"),
-    ))
+    Ok(command(key, value)
+        .unwrap_or_else(|| Translation::Ignored("unknown key; check its spelling".into())))
 }
 
 fn apply(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<Option<String>, String> {
@@ -55,7 +81,7 @@ fn apply(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<Option<
             }));
             format!("pod routes to {}", cidrs.join(", "))
         }
-        "ip_stack" if ["ipv4", "ipv6", "dual"].contains(&text.as_str()) => {
+        "ip_stack" if IpStack::from(text.as_str()) != IpStack::Unknown => {
             defaults.ip_stack.clone_from(&text);
             format!("ip_stack {text}")
         }
@@ -74,7 +100,7 @@ fn apply(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<Option<
     }))
 }
 
-fn command(key: &str, value: &Value) -> Option<String> {
+fn command(key: &str, value: &Value) -> Option<Translation> {
     let each = |flag: &str| {
         words(value)
             .iter()
@@ -84,8 +110,11 @@ fn command(key: &str, value: &Value) -> Option<String> {
     };
     let is = |word: &str| words(value).concat().eq_ignore_ascii_case(word);
     let flags = match key {
-        "region_id" => return Some(format!("berthd --cloud alibaba {}", each("--region"))),
-        "vswitches" => return Some(vswitches(value)),
+        "region_id" => {
+            let command = format!("berthd --cloud alibaba {}", each("--region"));
+            return Some(Translation::ServerCommand(command));
+        }
+        "vswitches" => return Some(Translation::PoolCommand(vswitches(value))),
         // Despite its name, Terway's policy "ordered" picks the vSwitch with the most free
         // addresses.
         "vswitch_selection_policy" => format!(
@@ -95,27 +124,29 @@ fn command(key: &str, value: &Value) -> Option<String> {
         "enable_eni_trunking" => format!("--mode {}", if is("true") { "trunk" } else { "shared" }),
         _ => each(pool_flag(key)?),
     };
-    Some(format!("berthctl pool set POOL {flags}"))
+    Some(Translation::PoolCommand(format!(
+        "berthctl pool set POOL {flags}"
+    )))
 }
 
 /// Translates Terway's key `eniip_virtual_type`, which selects both the type of pod interface and
 /// the use of eBPF. In Berth this takes two commands. The type of interface is set on the node
 /// pool, and eBPF is enabled in the Helm chart.
-fn virtual_type(value: &str) -> String {
+fn virtual_type(value: &str) -> Translation {
     let (is_ipvlan, data_path) = match value.to_lowercase().as_str() {
         "veth" => (false, "v1"),
         "datapathv2" => (false, "v2"),
         "ipvlan" => (true, "v2"),
         _ => {
-            return format!(
-                "ignored: {value:?} is not veth, datapathv2 or ipvlan; check its spelling"
-            );
+            return Translation::Ignored(format!(
+                "{value:?} is not veth, datapathv2 or ipvlan; check its spelling"
+            ));
         }
     };
-    format!(
-        "run: berthctl pool set POOL --acceleration={is_ipvlan}; \
+    Translation::PoolCommand(format!(
+        "berthctl pool set POOL --acceleration={is_ipvlan}; \
          helm upgrade berth CHART --namespace berth --reuse-values --set network.dataPath={data_path}"
-    )
+    ))
 }
 
 fn vswitches(value: &Value) -> String {

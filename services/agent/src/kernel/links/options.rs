@@ -6,14 +6,12 @@ use berth_datapath::{
     Address, Attachment, Error, HostPort, Mac, Mode, NODE_LOCAL_DNS, Request, Route, Transport,
 };
 use berth_proto::v1::{
-    AllocateResponse, AssignedAddress, LinkOptions, PodLink, PodRoute, PortMapping,
+    AllocateResponse, AssignedAddress, Carrier, Fencing, IpStack, LinkMode, LinkOptions, PodLink,
+    PodRoute, PortMapping, PortProtocol,
 };
 use ipnet::IpNet;
 
-use crate::pods::record::{CLOUD, Key};
-
-const ROUTED: &str = "routed";
-const OVERLAY: &str = "overlay";
+use crate::pods::record::Key;
 
 /// The details of an ADD that come from the CNI call itself, rather than from the servers'
 /// response.
@@ -39,9 +37,9 @@ impl AddDetails {
         let none = LinkOptions::default();
         let defaults = if options.vlan_only { &none } else { defaults };
         let stack = if options.ip_stack.is_empty() {
-            &defaults.ip_stack
+            defaults.ip_stack()
         } else {
-            &options.ip_stack
+            options.ip_stack()
         };
         let addresses = addresses(given, stack)?;
         let mode = mode(options, given)?;
@@ -144,11 +142,11 @@ impl AddDetails {
 fn host_port(mapping: &PortMapping) -> Result<HostPort, Error> {
     let read = || {
         Some(HostPort {
-            transport: match mapping.protocol.as_str() {
-                "tcp" => Transport::Tcp,
-                "udp" => Transport::Udp,
-                "sctp" => Transport::Sctp,
-                _ => return None,
+            transport: match mapping.protocol() {
+                PortProtocol::Tcp => Transport::Tcp,
+                PortProtocol::Udp => Transport::Udp,
+                PortProtocol::Sctp => Transport::Sctp,
+                PortProtocol::Unknown => return None,
             },
             host_address: match mapping.host_address.as_str() {
                 "" => None,
@@ -170,7 +168,7 @@ fn network(text: &str) -> Result<IpNet, Error> {
     parse::network(text).map_err(|error| Error::Config(error.to_string()))
 }
 
-fn addresses(given: &AllocateResponse, stack: &str) -> Result<Vec<Address>, Error> {
+fn addresses(given: &AllocateResponse, stack: IpStack) -> Result<Vec<Address>, Error> {
     let assigned = |assigned: &AssignedAddress| {
         let address = network(&format!("{}/{}", assigned.address, assigned.prefix_length))?;
         Ok(Address {
@@ -183,21 +181,18 @@ fn addresses(given: &AllocateResponse, stack: &str) -> Result<Vec<Address>, Erro
         .iter()
         .map(assigned)
         .collect::<Result<_, Error>>()?;
-    all.retain(|assigned| {
-        stack
-            != if assigned.address.addr().is_ipv6() {
-                "ipv4"
-            } else {
-                "ipv6"
-            }
+    all.retain(|assigned| match stack {
+        IpStack::Ipv4 => assigned.address.addr().is_ipv4(),
+        IpStack::Ipv6 => assigned.address.addr().is_ipv6(),
+        IpStack::Dual | IpStack::Unknown => true,
     });
-    if all.len() < if stack == "dual" { 2 } else { 1 } {
+    if all.len() < if stack == IpStack::Dual { 2 } else { 1 } {
         let vswitch = given
             .addresses
             .first()
             .map_or("", |assigned| &assigned.vswitch);
         return Err(Error::Config(format!(
-            "ip_stack is {stack:?}, but vSwitch {vswitch} lacks a CIDR of a required IP family; add one with `berthctl vswitch set \
+            "ip_stack is \"{stack}\", but vSwitch {vswitch} lacks a CIDR of a required IP family; add one with `berthctl vswitch set \
              {vswitch}` and --cidr or --ipv6-cidr (on Kubernetes: in the Helm value subnets or the VSwitch object)"
         )));
     }
@@ -209,20 +204,24 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
         .addresses
         .first()
         .and_then(|assigned| assigned.carrier.as_ref());
-    let name = carrier.map_or(ROUTED, |carrier| &carrier.mode);
-    if carrier.is_none() && given.fencing == CLOUD {
+    let assigned = carrier.map_or(LinkMode::Routed, Carrier::mode);
+    if carrier.is_none() && given.fencing() == Fencing::Cloud {
         return Err(Error::Config("the pod's address is in a VPC, but the servers returned no ENI for it; register the node with --pool".into()));
     }
     // The configured mode need not match the pod's mode exactly. Pods in the modes shared, ipvlan
     // and trunk can run on the same node, because a PodNetworking rule chooses between shared and
     // trunk for each pod.
-    let shares = |mode: &str| ["shared", "ipvlan", "trunk"].contains(&mode);
-    let fits = match options.mode.as_str() {
-        "" => true,
-        "shared" | "trunk" => shares(name),
-        "ipvlan" => shares(name) && name != "shared",
-        OVERLAY => carrier.is_none(),
-        configured => configured == name,
+    let fits = match options.mode() {
+        _ if options.mode.is_empty() => true,
+        LinkMode::Shared | LinkMode::Trunk => {
+            matches!(
+                assigned,
+                LinkMode::Shared | LinkMode::Ipvlan | LinkMode::Trunk
+            )
+        }
+        LinkMode::Ipvlan => matches!(assigned, LinkMode::Ipvlan | LinkMode::Trunk),
+        LinkMode::Overlay => carrier.is_none(),
+        configured => configured == assigned,
     };
     if !fits {
         let pool = if carrier.is_some() {
@@ -231,13 +230,13 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
             "a node without a pool"
         };
         return Err(Error::Config(format!(
-            "the CNI configuration sets mode {:?}, but {pool} uses {name:?}; remove mode from the configuration, or check the node's pool \
+            "the CNI configuration sets mode {:?}, but {pool} uses \"{assigned}\"; remove mode from the configuration, or check the node's pool \
              with `berthctl node show NODE`",
             options.mode
         )));
     }
     let Some(carrier) = carrier else {
-        return Ok(if options.mode == OVERLAY {
+        return Ok(if options.mode() == LinkMode::Overlay {
             Mode::Overlay
         } else {
             Mode::Routed
@@ -256,15 +255,15 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
     })
 }
 
-fn on_eni(carrier: &berth_proto::v1::Carrier, vlan_id: u32) -> Option<Mode> {
+fn on_eni(carrier: &Carrier, vlan_id: u32) -> Option<Mode> {
     let mac = Mac::parse(&carrier.mac)?;
-    match carrier.mode.as_str() {
-        "shared" => Some(Mode::Shared(mac)),
-        "ipvlan" => Some(Mode::Ipvlan(mac)),
-        "exclusive" => Some(Mode::Exclusive(mac)),
+    match carrier.mode() {
+        LinkMode::Shared => Some(Mode::Shared(mac)),
+        LinkMode::Ipvlan => Some(Mode::Ipvlan(mac)),
+        LinkMode::Exclusive => Some(Mode::Exclusive(mac)),
         // Refuse VLAN 0, because that would put the pod on the trunk ENI itself, with the trunk's
         // security groups.
-        "trunk" if vlan_id != 0 => Some(Mode::Trunk {
+        LinkMode::Trunk if vlan_id != 0 => Some(Mode::Trunk {
             trunk: Mac::parse(&carrier.trunk_mac)?,
             member: mac,
             vlan: vlan_id.try_into().ok()?,

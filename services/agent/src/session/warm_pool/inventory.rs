@@ -99,7 +99,7 @@ impl Inventory {
             .open
             .iter()
             .chain(&self.locked)
-            .filter(|set| is_on_link(&set.fencing));
+            .filter(|set| is_on_link(set.fencing.as_str().into()));
         sets.flat_map(|set| addresses(&texts(set))).collect()
     }
 

@@ -4,14 +4,14 @@
 use crate::Error;
 use crate::kernel::Kernel;
 use crate::kernel::bpf::Classifier;
-use crate::kernel::tc::{CLSACT, Side};
+use crate::kernel::tc::{QdiscKind, Side};
 
 /// Returns the indexes of the interfaces that have a `clsact` qdisc.
 pub fn links(kernel: &mut Kernel) -> Result<Vec<u32>, Error> {
     let found = kernel
         .qdiscs()?
         .into_iter()
-        .filter(|qdisc| qdisc.kind == CLSACT);
+        .filter(|qdisc| qdisc.kind == QdiscKind::Clsact);
     Ok(found.map(|qdisc| qdisc.link).collect())
 }
 

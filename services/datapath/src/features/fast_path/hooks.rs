@@ -10,7 +10,7 @@ use super::obstacles::{Observed, Role};
 use super::tcx::{self, Tcx};
 use crate::kernel::bpf::{Classifier, Object};
 use crate::kernel::offloads::Offloads;
-use crate::kernel::tc::{CLSACT, Side};
+use crate::kernel::tc::{QdiscKind, Side};
 use crate::kernel::{ChangedLinks, Kernel, Link, read_sysctl};
 use crate::{Error, Limit};
 
@@ -118,9 +118,9 @@ impl Hooks {
             let Some(link) = kernel.link_at(index)? else {
                 continue;
             };
-            let own = qdiscs.iter().filter(|qdisc| qdisc.link == index);
+            let on_link = qdiscs.iter().filter(|qdisc| qdisc.link == index);
             let mut seen = Observed {
-                qdiscs: own.map(|qdisc| qdisc.kind.clone()).collect(),
+                qdiscs: on_link.map(|qdisc| qdisc.kind.clone()).collect(),
                 missing_offload: offloads.as_mut().and_then(|all| all.missing_offload(index)),
                 mtus: forwarded_mtus(&link, role),
                 link,
@@ -166,7 +166,7 @@ impl Hooks {
         let link = &seen.link;
         self.record_first_seen(link.index);
         let age = self.first_seen[&link.index].elapsed();
-        let has_clsact = seen.has_qdisc(CLSACT);
+        let has_clsact = seen.has_qdisc(&QdiscKind::Clsact);
         let has_tcx = self.tcx.is_attached(link.index, role);
         let is_new_pod = role == Role::Pod && !has_clsact && !has_tcx;
         if !seen.is_ethernet() || is_new_pod && (age < HOOK_PODS_AFTER || seen.shaper().is_some()) {
@@ -189,7 +189,9 @@ impl Hooks {
         // Without tcx we need the `clsact` qdisc, but the `bandwidth` CNI plugin fails if that
         // qdisc exists. So wait until a new pod has traffic. Containers start only after all CNI
         // plugins have run, so traffic proves that `bandwidth` has had its turn.
-        if seen.has_qdisc("ingress") || is_new_pod && age < SANDBOX_TIMEOUT && !has_traffic() {
+        if seen.has_qdisc(&QdiscKind::Ingress)
+            || is_new_pod && age < SANDBOX_TIMEOUT && !has_traffic()
+        {
             return Ok(false);
         }
         if !has_clsact {
@@ -214,7 +216,9 @@ impl Hooks {
                 let own = self.program(role, side).id;
                 is_foreign.extend(tcx::programs(&seen.link, side)?.iter().map(|id| *id != own));
             }
-            if seen.has_qdisc(CLSACT) || side == Side::Ingress && seen.has_qdisc("ingress") {
+            if seen.has_qdisc(&QdiscKind::Clsact)
+                || side == Side::Ingress && seen.has_qdisc(&QdiscKind::Ingress)
+            {
                 is_foreign.extend(
                     kernel
                         .filters(seen.link.index, side)?

@@ -2,11 +2,9 @@
 //! such as a qdisc or a tc filter. This module does no I/O.
 
 use crate::kernel::Link;
-use crate::kernel::tc::CLSACT;
+use crate::kernel::tc::QdiscKind;
 use crate::{Limit, Mac, Traffic};
 
-/// The qdiscs that never delay or drop a packet, so bypassing them changes nothing.
-const PLAIN_QDISCS: [&str; 3] = ["noqueue", "noop", CLSACT];
 /// The usual maximum MTU of a veth. The driver reports a lower maximum while the veth's other end
 /// has an XDP program. Berth uses this to detect such a program.
 const VETH_MAX_MTU: u32 = 65_535;
@@ -35,7 +33,7 @@ pub enum Role {
 #[derive(Debug, Default)]
 pub struct Observed {
     pub link: Link,
-    pub qdiscs: Vec<String>,
+    pub qdiscs: Vec<QdiscKind>,
     pub has_hooks: bool,
     /// True if other software has attached a tc filter or tcx program on ingress. The next field is
     /// the same for egress.
@@ -51,15 +49,17 @@ pub struct Observed {
 }
 
 impl Observed {
-    pub fn has_qdisc(&self, kind: &str) -> bool {
-        self.qdiscs.iter().any(|own| own == kind)
+    pub fn has_qdisc(&self, kind: &QdiscKind) -> bool {
+        self.qdiscs.contains(kind)
     }
 
+    /// Returns the name of a qdisc that may delay or drop packets, which fast packets would bypass.
     pub fn shaper(&self) -> Option<&str> {
-        self.qdiscs
-            .iter()
-            .map(String::as_str)
-            .find(|kind| !PLAIN_QDISCS.contains(kind))
+        self.qdiscs.iter().find_map(|kind| match kind {
+            QdiscKind::Clsact | QdiscKind::Queueless => None,
+            QdiscKind::Ingress => Some("ingress"),
+            QdiscKind::RateLimit(name) | QdiscKind::Other(name) => Some(name.as_str()),
+        })
     }
 
     pub fn is_ethernet(&self) -> bool {
@@ -110,7 +110,7 @@ impl Observed {
             "belongs to a VRF, bridge or bond"
         } else if self.has_ingress_filter || self.is_preceded {
             "has another program's tc filter or tcx program"
-        } else if !self.has_hooks && self.has_qdisc("ingress") {
+        } else if !self.has_hooks && self.has_qdisc(&QdiscKind::Ingress) {
             "has the qdisc `ingress`, whose place Berth needs before Linux 6.6"
         } else {
             return None;

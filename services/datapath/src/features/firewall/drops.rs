@@ -16,7 +16,8 @@ use crate::Host;
 use crate::host::rules::model;
 use crate::kernel::conntrack::{TCP, UDP};
 use crate::kernel::nftables::{
-    Chain, Family, Field, Hook, Key, ManagedTable, Rule, Set, SetKind, Step, Table, TableId,
+    Chain, ChainKind, Family, Field, Hook, Key, ManagedTable, Rule, Set, SetKind, Step, Table,
+    TableId,
 };
 use crate::kernel::tcp_sockets::listeners;
 use crate::model::error::{During, Error};
@@ -277,7 +278,11 @@ fn table(places: &BTreeSet<(Direction, i32)>, scope: &Scope, own: &[(u32, IpNet)
             } else {
                 Hook::Forward
             };
-            let base = Some(("filter", hook.clone(), priority.saturating_add(offset)));
+            let base = Some((
+                ChainKind::Filter,
+                hook.clone(),
+                priority.saturating_add(offset),
+            ));
             // All directions that use the same hook and priority share one chain. Its first rule
             // accepts established connections, so most packets skip the other rules.
             match table.chains.iter_mut().find(|chain| chain.base == base) {

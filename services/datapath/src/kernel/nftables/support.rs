@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use rustix::io::Errno;
 
-use super::{Chain, Family, Field, Hook, Nftables, Step, Table, TableId, Transaction};
+use super::{Chain, ChainKind, Family, Field, Hook, Nftables, Step, Table, TableId, Transaction};
 use crate::model::kernel_feature::KernelFeature;
 
 /// The name of the test tables and chains with which we check whether the kernel has a feature.
@@ -70,7 +70,7 @@ fn needed_features(table: &Table) -> BTreeSet<KernelFeature> {
     let family = table.id.family;
     let mut needed = BTreeSet::from([KernelFeature::Nftables]);
     needed.extend((family == Family::Arp).then_some(KernelFeature::ArpTables));
-    let is_nat = |chain: &Chain| matches!(chain.base, Some(("nat", ..)));
+    let is_nat = |chain: &Chain| matches!(chain.base, Some((ChainKind::Nat, ..)));
     needed.extend(
         table
             .chains

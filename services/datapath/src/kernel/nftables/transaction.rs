@@ -2,7 +2,7 @@
 
 use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE};
 
-use super::{Chain, Element, Hook, Rule, Set, Table, TableId};
+use super::{Chain, ChainKind, Element, Hook, Rule, Set, Table, TableId};
 use crate::kernel::netlink::{Attributes, SEQUENCE, netfilter_message};
 
 pub(super) const SUBSYSTEM: u16 = 10;
@@ -130,6 +130,10 @@ impl Transaction {
             if let Hook::Egress(interface) = hook {
                 place = place.text(3, interface);
             }
+            let kind = match kind {
+                ChainKind::Filter => "filter",
+                ChainKind::Nat => "nat",
+            };
             attributes = attributes.nested(4, place).text(7, kind);
         }
         self.push(NEW_CHAIN, NLM_F_CREATE, table, attributes);

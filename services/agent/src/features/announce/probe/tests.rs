@@ -4,10 +4,11 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, Ipv4Addr};
 
 use berth_datapath::echo::Hop;
+use berth_proto::v1::ProbeResult::{self, NotReached, NotVerified, Reached};
 
 use super::schedule::Outcome::{Answered, Missed, NotSent, Silent};
 use super::schedule::{BATCH_MAX, Schedule};
-use super::verdict::{Announced, NOT_REACHED, NOT_VERIFIED, REACHED, Setup, Target, verdict};
+use super::verdict::{Announced, Setup, Target, verdict};
 
 fn next_hop(router: &str) -> Target {
     let router = router.parse().unwrap();
@@ -80,18 +81,18 @@ impl Site {
         self.schedule.record(outcomes.collect(), self.now_s * 1000);
     }
 
-    fn count(&self, result: &str) -> usize {
+    fn count(&self, result: ProbeResult) -> usize {
         self.schedule
             .results()
             .iter()
-            .filter(|one| one.result == result)
+            .filter(|probe| probe.result() == result)
             .count()
     }
 
     fn fails_within(&mut self, seconds: u32) -> bool {
         (0..seconds).any(|_| {
             self.tick();
-            self.count(NOT_REACHED) > 0
+            self.count(NotReached) > 0
         })
     }
 }
@@ -105,12 +106,12 @@ fn faults_and_cures_are_found_soon() {
         assert!(!site.fails_within(14));
         site.has_route = true;
         assert!(!site.fails_within(71));
-        assert_eq!(site.count(REACHED), pods as usize);
+        assert_eq!(site.count(Reached), pods as usize);
         site.has_route = false;
         assert!(site.fails_within(30), "{pods}");
         site.has_route = true;
         (0..5).for_each(|_| site.tick());
-        assert_eq!(site.count(NOT_REACHED), 0, "{pods}");
+        assert_eq!(site.count(NotReached), 0, "{pods}");
     }
 }
 
@@ -145,7 +146,7 @@ fn loss_is_no_failure() {
         ];
         for (at, mut site) in sites.into_iter().enumerate() {
             assert!(!site.fails_within(1_000), "{pods} pods, router {at}");
-            assert_eq!(site.count(REACHED), pods as usize, "router {at}");
+            assert_eq!(site.count(Reached), pods as usize, "router {at}");
             site.has_route = false;
             assert!(site.fails_within(180), "{pods} pods, router {at}");
         }
@@ -157,9 +158,9 @@ fn loss_is_no_failure() {
 fn silence_verifies_nothing() {
     let mut site = Site::new(1, |now_s| now_s < 20);
     assert!(!site.fails_within(25));
-    assert_eq!(site.count(REACHED), 1);
+    assert_eq!(site.count(Reached), 1);
     assert!(!site.fails_within(35));
-    assert_eq!(site.count(NOT_VERIFIED), 1);
+    assert_eq!(site.count(NotVerified), 1);
 }
 
 /// Promise: only a router that the pod needs makes it "not reached".
@@ -188,19 +189,19 @@ fn routers_are_weighed() {
         ..setup()
     };
     for (setup, outcomes, result, words) in [
-        (&two, [Answered, Missed], REACHED, "import policy"),
-        (&two, [Missed, Answered], NOT_REACHED, "pass them on"),
-        (&two, [Silent, Missed], NOT_REACHED, "import policy"),
-        (&two, [Silent, Answered], REACHED, ""),
-        (&two, [NotSent; 2], NOT_VERIFIED, "firewall"),
-        (&masqueraded, [Missed, Answered], REACHED, ""),
-        (&masqueraded, [Missed; 2], NOT_REACHED, "import policy"),
-        (&link_local, [Missed; 2], NOT_VERIFIED, "link-local"),
-        (&on_link, [Missed; 2], NOT_REACHED, "CIDR"),
-        (&in_table, [Missed; 2], NOT_REACHED, "table 100"),
+        (&two, [Answered, Missed], Reached, "import policy"),
+        (&two, [Missed, Answered], NotReached, "pass them on"),
+        (&two, [Silent, Missed], NotReached, "import policy"),
+        (&two, [Silent, Answered], Reached, ""),
+        (&two, [NotSent; 2], NotVerified, "firewall"),
+        (&masqueraded, [Missed, Answered], Reached, ""),
+        (&masqueraded, [Missed; 2], NotReached, "import policy"),
+        (&link_local, [Missed; 2], NotVerified, "link-local"),
+        (&on_link, [Missed; 2], NotReached, "CIDR"),
+        (&in_table, [Missed; 2], NotReached, "table 100"),
     ] {
         let found = verdict(pod(1), setup, &outcomes.map(Some));
-        assert_eq!(found.result, result, "{outcomes:?}");
+        assert_eq!(found.result(), result, "{outcomes:?}");
         assert!(
             found.cause.contains(words) && found.cause.is_empty() == words.is_empty(),
             "{found:?}"

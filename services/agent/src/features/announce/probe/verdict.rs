@@ -4,15 +4,10 @@
 use std::net::IpAddr;
 
 use berth_datapath::echo::Hop;
-use berth_proto::v1::AddressProbe;
+use berth_proto::v1::{AddressProbe, ProbeResult};
 use ipnet::IpNet;
 
 use super::schedule::Outcome;
-
-/// The result for an address that a router reached. network.proto lists the three possible results.
-pub const REACHED: &str = "reached";
-pub const NOT_REACHED: &str = "not reached";
-pub const NOT_VERIFIED: &str = "not verified";
 
 /// Describes how an address is announced, and which routers are pinged to verify that.
 #[derive(Clone)]
@@ -44,7 +39,7 @@ pub struct Target {
 pub fn unverified(address: IpAddr, cause: &str) -> AddressProbe {
     AddressProbe {
         address: address.to_string(),
-        result: NOT_VERIFIED.into(),
+        result: ProbeResult::NotVerified.into(),
         router: String::new(),
         cause: cause.into(),
     }
@@ -53,7 +48,7 @@ pub fn unverified(address: IpAddr, cause: &str) -> AddressProbe {
 /// Decides whether routers reach the address. `settled` has one outcome per router in
 /// `setup.targets`, which is `None` if it is too early to tell.
 pub fn verdict(address: IpAddr, setup: &Setup, settled: &[Option<Outcome>]) -> AddressProbe {
-    let result = |result: &str, target: &Target, cause: String| AddressProbe {
+    let result = |result: ProbeResult, target: &Target, cause: String| AddressProbe {
         address: address.to_string(),
         result: result.into(),
         router: target.hop.router.to_string(),
@@ -74,12 +69,20 @@ pub fn verdict(address: IpAddr, setup: &Setup, settled: &[Option<Outcome>]) -> A
         // address as reached. The peer is not the next hop, so it may be a route reflector or
         // collector that forwards no packets.
         (Some((peer, outcome)), Some((router, _))) if !peer.is_next_hop => {
-            result(REACHED, router, setup.cause(peer, outcome))
+            result(ProbeResult::Reached, router, setup.cause(peer, outcome))
         }
-        (Some((target, outcome)), _) => result(NOT_REACHED, target, setup.cause(target, outcome)),
-        (None, Some((router, _))) => result(REACHED, router, String::new()),
+        (Some((target, outcome)), _) => result(
+            ProbeResult::NotReached,
+            target,
+            setup.cause(target, outcome),
+        ),
+        (None, Some((router, _))) => result(ProbeResult::Reached, router, String::new()),
         (None, None) => match open.or(all().next()) {
-            Some((target, outcome)) => result(NOT_VERIFIED, target, setup.cause(target, outcome)),
+            Some((target, outcome)) => result(
+                ProbeResult::NotVerified,
+                target,
+                setup.cause(target, outcome),
+            ),
             None => unverified(
                 address,
                 "the pod has neither a next hop nor a BGP peer in this family to ask; call it from an outside host",
