@@ -21,7 +21,6 @@ use berth_telemetry::{
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::clock::boot_time_ms;
 use crate::features::Parts;
 use crate::features::bgp;
 use crate::features::health::is_note;

@@ -7,7 +7,6 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::Keepalive;
-use crate::clock::boot_time_ms;
 use crate::kernel::fence::Fences;
 use crate::session::state::Grant;
 

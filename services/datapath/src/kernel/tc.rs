@@ -56,7 +56,7 @@ pub struct Qdisc {
     pub kind: QdiscKind,
 }
 
-/// The kind of a qdisc. The variants with a name have the kernel's spelling of the kind.
+/// The kind of a qdisc. Two variants keep the kernel's name of the kind, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QdiscKind {
     /// `clsact`, which only holds filters for both directions.

@@ -218,8 +218,8 @@ impl ClusterState {
     /// The result includes those static addresses. It also includes the node's own addresses,
     /// because kube-proxy may masquerade an old pod's packets behind them.
     ///
-    /// Two machines with the same IP address have the same tunnel MAC if the ledger stores no tunnel
-    /// epoch for them. The packets of such a replacement look like those of `peer`, so the
+    /// Two machines with the same IP address have the same tunnel MAC if the ledger stores no
+    /// tunnel epoch for them. The packets of such a replacement look like those of `peer`, so the
     /// addresses that it uses are left out.
     pub fn fenced_sources(&self, peer: &Peer) -> Vec<IpAddr> {
         let is_replacement =

@@ -8,7 +8,7 @@ use prost::Message;
 use tempfile::TempDir;
 
 use super::{ENTRIES_MAX, JOURNAL, LINKS, LinkRecords, Store};
-use crate::journal::{self, Journal};
+use crate::journal::Journal;
 use crate::pods::record::{Allocation, Key};
 use crate::pods::sandbox::Sandbox;
 use crate::session::outbox::Outbox;
