@@ -67,6 +67,7 @@ fn many_backends_survive_a_restart() {
     reaches_exactly(&client, &listeners);
 
     world.cluster.members()[0].kill().expect("it is ours");
+    world.nodes[0].agent.kill();
     world.nodes[0].restart_agent();
     reaches_exactly(&client, &listeners);
 }
