@@ -5,7 +5,9 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use berth_context::TlsFlags;
 use berth_datapath::{OverlaySettings, PolicyMode, Settings};
+use berth_telemetry::LogFlags;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use ipnet::IpNet;
 
@@ -191,26 +193,8 @@ pub struct Arguments {
     /// Prints how each key of --eni-config is handled, and exits
     #[arg(long, requires = "eni_config")]
     pub explain: bool,
-    /// PEM file of the CA that signed the servers' certificates; needed for https
-    #[arg(long, env = "BERTH_TLS_CA", value_name = "FILE")]
-    pub tls_ca: Option<PathBuf>,
-    /// PEM file of this node's certificate; requires --tls-key and --tls-ca
-    #[arg(
-        long,
-        env = "BERTH_TLS_CERT",
-        value_name = "FILE",
-        requires = "tls_key",
-        requires = "tls_ca"
-    )]
-    pub tls_cert: Option<PathBuf>,
-    /// PEM file of the private key for --tls-cert
-    #[arg(
-        long,
-        env = "BERTH_TLS_KEY",
-        value_name = "FILE",
-        requires = "tls_cert"
-    )]
-    pub tls_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub tls: TlsFlags,
     /// Address on which to serve /metrics. Unless it is a loopback address, TLS is used, and
     /// clients need a certificate signed by --tls-ca [default: off]
     #[arg(long, env = "BERTH_AGENT_LISTEN", value_name = "ADDRESS")]
@@ -218,16 +202,8 @@ pub struct Arguments {
     /// Serves /metrics without TLS or authentication, even if --listen is not a loopback address
     #[arg(long, env = "BERTH_AGENT_INSECURE_LISTEN")]
     pub insecure_listen: bool,
-    /// Where to send traces, as OTLP over gRPC: "http://127.0.0.1:4317", or https [default: from
-    /// the OTEL_* variables, else off]
-    #[arg(long, env = "BERTH_OTLP_ENDPOINT", value_name = "URL")]
-    pub otlp_endpoint: Option<String>,
-    /// The format of log lines
-    #[arg(long, env = "BERTH_LOG_FORMAT", value_enum, default_value_t = LogFormat::Human)]
-    pub log_format: LogFormat,
-    /// Which messages to log, such as "info" or "berth_agent=debug,warn" [default: info]
-    #[arg(long, env = "BERTH_LOG_FILTER", value_name = "FILTER")]
-    pub log_filter: Option<String>,
+    #[command(flatten)]
+    pub log: LogFlags,
 }
 
 /// An IP address option that may be empty, because Kubernetes leaves the environment variable empty
@@ -350,15 +326,6 @@ fn optional_network(text: &str) -> Result<OptionalNetwork, String> {
     let text = Some(text.trim()).filter(|text| !text.is_empty());
     let parsed = text.map(berth_address::parse::network).transpose();
     parsed.map_err(|error| error.to_string())
-}
-
-/// The format of log lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    /// Human-readable text.
-    Human,
-    /// One JSON object per line.
-    Json,
 }
 
 impl Arguments {

@@ -5,17 +5,17 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_client::{Certificates, Client, Options, TlsFiles};
+use berth_client::{Certificates, Client, Options};
 use berth_datapath::Host;
 use berth_proto::v1::allocator_server::AllocatorServer;
-use berth_telemetry::{Format, Guard};
+use berth_telemetry::Guard;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::transport::Server;
 use tracing::{info, warn};
 
-use crate::arguments::{Arguments, Command, DataPath, LogFormat};
+use crate::arguments::{Arguments, Command, DataPath};
 use crate::cluster::Cluster;
 use crate::cluster::stream::RouteHandler;
 use crate::cni::spool::Spool;
@@ -81,6 +81,9 @@ pub enum Error {
     DataPath(#[from] berth_datapath::Error),
     #[error(transparent)]
     Telemetry(#[from] berth_telemetry::Error),
+    /// The TLS flags are incomplete.
+    #[error(transparent)]
+    TlsFlags(#[from] berth_context::Error),
     /// A basic operating system call failed during startup.
     #[error("the agent cannot start: {0}")]
     System(#[from] io::Error),
@@ -127,20 +130,14 @@ fn one_off(arguments: &Arguments) -> Result<Option<String>, Error> {
 fn telemetry(arguments: &Arguments) -> Result<Guard, Error> {
     let options = berth_telemetry::Options {
         instance: arguments.node.clone().unwrap_or_default(),
-        filter: arguments.log_filter.clone(),
-        format: match arguments.log_format {
-            LogFormat::Human => Format::Human,
-            LogFormat::Json => Format::Json,
-        },
-        otlp_endpoint: arguments.otlp_endpoint.clone(),
         hosts_file: arguments.hosts_file.clone(),
-        ..berth_telemetry::Options::new("berth-agent")
+        ..arguments.log.options("berth-agent")
     };
     Ok(berth_telemetry::init(options)?)
 }
 
 async fn serve(arguments: &Arguments) -> Result<(), Error> {
-    if !arguments.is_plaintext() && arguments.tls_cert.is_none() {
+    if !arguments.is_plaintext() && arguments.tls.tls_cert.is_none() {
         return Err(Error::ClearText);
     }
     if arguments.flows_export && !arguments.flows {
@@ -425,12 +422,7 @@ fn spawn_tasks(
 fn client(arguments: &Arguments) -> Result<Client, Error> {
     let mut options = Options::endpoints(&arguments.endpoints);
     options.hosts_file.clone_from(&arguments.hosts_file);
-    let identity = arguments.tls_cert.clone().zip(arguments.tls_key.clone());
-    options.tls = arguments.tls_ca.clone().map(|authority| TlsFiles {
-        authority,
-        identity,
-        server_name: None,
-    });
+    options.tls = arguments.tls.files()?;
     Ok(Client::new(options)?)
 }
 

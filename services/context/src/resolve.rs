@@ -8,6 +8,7 @@ use clap::parser::ValueSource;
 use crate::credentials::Files;
 use crate::error::Error;
 use crate::file::{Context, Contexts};
+use crate::flags::TlsFlags;
 
 impl Context {
     /// Fills in the connection settings that the command line does not set. They come from the
@@ -41,18 +42,16 @@ impl Context {
     /// Returns the TLS files that this context names. If it names none but uses https, returns
     /// those saved by the last `berthctl login`.
     pub fn tls(&self) -> Result<Option<TlsFiles>, Error> {
-        let identity = self.tls_cert.clone().zip(self.tls_key.clone());
-        Ok(match (&self.tls_ca, identity) {
-            (Some(authority), identity) => Some(TlsFiles {
-                authority: authority.clone(),
-                identity,
-                server_name: None,
-            }),
-            (None, Some(_)) => return Err(Error::NoAuthority),
-            (None, None) if self.is_encrypted() => Files::of_user()
+        let flags = TlsFlags {
+            tls_ca: self.tls_ca.clone(),
+            tls_cert: self.tls_cert.clone(),
+            tls_key: self.tls_key.clone(),
+        };
+        Ok(match flags.files()? {
+            None if self.is_encrypted() => Files::of_user()
                 .ok()
                 .and_then(|files| files.saved_tls_files()),
-            (None, None) => None,
+            named => named,
         })
     }
 

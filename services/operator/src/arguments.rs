@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_client::{Options, TlsFiles, request_id};
-use berth_telemetry::Format;
+use berth_client::{Options, request_id};
+use berth_context::TlsFlags;
+use berth_telemetry::LogFlags;
 use clap::builder::{BoolishValueParser, TypedValueParser};
-use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
+use clap::{Args, Parser, Subcommand, value_parser};
 
 use crate::certificates::Clients;
 use crate::credentials::Credentials;
@@ -117,8 +118,8 @@ pub struct Arguments {
     )]
     pub listen: Option<SocketAddr>,
     /// Options for logging and tracing.
-    #[command(flatten)]
-    pub telemetry: Telemetry,
+    #[command(flatten, next_help_heading = "Telemetry")]
+    pub telemetry: LogFlags,
 }
 
 /// The helper commands that the binary can run instead of the operator itself.
@@ -296,27 +297,9 @@ pub struct Berth {
     /// operator that runs with --servers write this file from the ConfigMap berth-hosts
     #[arg(long, global = true, env = "BERTH_HOSTS_FILE", value_name = "FILE")]
     pub hosts_file: Option<PathBuf>,
-    /// PEM file of the CA that signed the servers' certificates; required for https
-    #[arg(long, global = true, env = "BERTH_TLS_CA", value_name = "FILE")]
-    pub tls_ca: Option<PathBuf>,
-    /// PEM file of the client certificate; requires --tls-key
-    #[arg(
-        long,
-        global = true,
-        env = "BERTH_TLS_CERT",
-        value_name = "FILE",
-        requires = "tls_key"
-    )]
-    pub tls_cert: Option<PathBuf>,
-    /// PEM file of the client certificate's private key
-    #[arg(
-        long,
-        global = true,
-        env = "BERTH_TLS_KEY",
-        value_name = "FILE",
-        requires = "tls_cert"
-    )]
-    pub tls_key: Option<PathBuf>,
+    /// The operator's certificate files.
+    #[command(flatten)]
+    pub tls: TlsFlags,
 }
 
 /// Options for the Kubernetes Lease that elects the active replica of the operator.
@@ -358,56 +341,14 @@ pub struct Lease {
     pub name: String,
 }
 
-/// Options for logging and tracing. They match those of berthd.
-#[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Telemetry")]
-pub struct Telemetry {
-    /// OTLP/gRPC endpoint for traces, such as "http://127.0.0.1:4317" [default: from the OTEL_*
-    /// variables, else no traces]
-    #[arg(long, env = "BERTH_OTLP_ENDPOINT", value_name = "URL")]
-    pub otlp_endpoint: Option<String>,
-    /// Format of log lines
-    #[arg(long, env = "BERTH_LOG_FORMAT", value_enum, default_value_t = LogFormat::Human)]
-    pub log_format: LogFormat,
-    /// Log level or filter, such as "info" or "berth_operator=debug,warn"
-    // The default turns off `kube_client`, which logs errors for requests that the operator retries
-    // and logs itself.
-    #[arg(
-        long,
-        env = "BERTH_LOG_FILTER",
-        value_name = "FILTER",
-        default_value = "info,kube_client=off"
-    )]
-    pub log_filter: String,
-}
-
-/// The format of log lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    /// Human-readable text.
-    Human,
-    /// One JSON object per line.
-    Json,
-}
-
 // === impl Berth ===
 
 impl Berth {
     /// Converts the flags into options for the Berth client. Fails if a client certificate is given
     /// without a CA.
     pub fn options(&self) -> Result<Options, Error> {
-        let identity = self.tls_cert.clone().zip(self.tls_key.clone());
-        let tls = match (&self.tls_ca, identity) {
-            (Some(authority), identity) => Some(TlsFiles {
-                authority: authority.clone(),
-                identity,
-                server_name: None,
-            }),
-            (None, Some(_)) => return Err(Error::NoAuthority),
-            (None, None) => None,
-        };
         Ok(Options {
-            tls,
+            tls: self.tls.files()?,
             hosts_file: self.hosts_file.clone(),
             ..Options::endpoints(&self.endpoints)
         })
@@ -417,7 +358,7 @@ impl Berth {
     /// one of the three flags is missing. `feature` names the feature that needs them, for the
     /// error message.
     pub fn own_files(&self, feature: &'static str) -> Result<OwnFiles, Error> {
-        match (&self.tls_ca, &self.tls_cert, &self.tls_key) {
+        match (&self.tls.tls_ca, &self.tls.tls_cert, &self.tls.tls_key) {
             (Some(authority), Some(certificate), Some(key)) => Ok(OwnFiles {
                 authority: authority.clone(),
                 certificate: certificate.clone(),
@@ -441,23 +382,6 @@ impl Lease {
             name: self.lease_name.clone(),
             identity: format!("{}_{}", self.name, request_id()),
             duration: self.lease_seconds,
-        }
-    }
-}
-
-// === impl Telemetry ===
-
-impl Telemetry {
-    /// Converts the flags into options for `berth_telemetry::init`.
-    pub fn options(&self) -> berth_telemetry::Options {
-        berth_telemetry::Options {
-            filter: Some(self.log_filter.clone()),
-            format: match self.log_format {
-                LogFormat::Human => Format::Human,
-                LogFormat::Json => Format::Json,
-            },
-            otlp_endpoint: self.otlp_endpoint.clone(),
-            ..berth_telemetry::Options::new("berth-operator")
         }
     }
 }

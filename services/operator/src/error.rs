@@ -24,8 +24,8 @@ pub enum Error {
     )]
     Refused(String),
     /// A client certificate was given without the CA that signed the servers' certificates.
-    #[error("--tls-cert requires --tls-ca, the CA that signed the servers' certificates")]
-    NoAuthority,
+    #[error(transparent)]
+    TlsFlags(#[from] berth_context::Error),
     /// The named feature writes certificates, but the flags for their paths are missing.
     #[error(
         "{0} requires --tls-ca, --tls-cert and --tls-key, the files to which it writes the certificates and key"

@@ -30,12 +30,16 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
     if let Some(Command::PrepareNode(options)) = &arguments.command {
         data_path::prepare_node(options);
     }
+    let mut telemetry = arguments.telemetry.options("berth-operator");
+    telemetry.hosts_file.clone_from(&arguments.berth.hosts_file);
+    // Silence `kube_client` by default. It logs errors for requests that the operator retries and
+    // logs itself.
+    telemetry
+        .filter
+        .get_or_insert("info,kube_client=off".into());
     // Create the telemetry guard before the runtime, so that it is dropped after the runtime.
     // Dropping it sends the last spans, which may take a while.
-    let _telemetry = berth_telemetry::init(berth_telemetry::Options {
-        hosts_file: arguments.berth.hosts_file.clone(),
-        ..arguments.telemetry.options()
-    })?;
+    let _telemetry = berth_telemetry::init(telemetry)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -8,6 +8,9 @@ pub mod attributes;
 mod filter;
 pub use filter::FilterError;
 
+mod flags;
+pub use flags::LogFlags;
+
 mod start;
 pub use start::{Error, Format, Guard, Options, init};
 

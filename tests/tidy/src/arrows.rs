@@ -40,6 +40,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-address",
             "berth-bgp",
             "berth-client",
+            "berth-context",
             "berth-listener",
             "berth-datapath",
             "berth-policy",
@@ -80,6 +81,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "berth-address",
             "berth-client",
+            "berth-context",
             "berth-disks",
             "berth-listener",
             "berth-operator-node",

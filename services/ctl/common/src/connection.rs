@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_context::Context;
+use berth_context::{Context, TlsFlags};
 use clap::Args;
 
 use crate::time;
@@ -12,9 +12,14 @@ use crate::time;
 /// The default value of `--timeout`.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The help for `--tls-ca`, which has a default only in berthctl.
+const CA_HELP: &str = "PEM file of the CA that signed the servers' certificates; required for \
+                       https [default: the one saved by `berthctl login`]";
+
 /// The options for connecting to the cluster, which every command accepts.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Options of every command")]
+#[command(mut_arg("tls_ca", |ca| ca.help(CA_HELP)))]
 pub struct Connection {
     /// A server's client endpoint; repeat it or use commas for several. The leader is found
     /// automatically
@@ -42,28 +47,8 @@ pub struct Connection {
     /// Total time to wait for a response, for example 10s
     #[arg(long, global = true, default_value = "10s", value_parser = time::parse_distance, allow_hyphen_values = true, value_name = "TIME")]
     pub timeout: Duration,
-    /// PEM file of the CA that signed the servers' certificates; required for https [default: the
-    /// one saved by `berthctl login`]
-    #[arg(long, global = true, env = "BERTH_TLS_CA", value_name = "FILE")]
-    pub tls_ca: Option<PathBuf>,
-    /// PEM file of your client certificate; requires --tls-key
-    #[arg(
-        long,
-        global = true,
-        env = "BERTH_TLS_CERT",
-        value_name = "FILE",
-        requires = "tls_key"
-    )]
-    pub tls_cert: Option<PathBuf>,
-    /// PEM file of your client certificate's private key
-    #[arg(
-        long,
-        global = true,
-        env = "BERTH_TLS_KEY",
-        value_name = "FILE",
-        requires = "tls_cert"
-    )]
-    pub tls_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub tls: TlsFlags,
     /// The time zone in which times are shown, and in which times without an offset are read:
     /// local, UTC, Asia/Shanghai or +08:00 [default: from the context or TZ, else UTC]
     #[arg(long, global = true, alias = "timezone", value_parser = time::zone::parse, allow_hyphen_values = true, value_name = "ZONE")]
@@ -77,9 +62,9 @@ impl Connection {
     pub fn to_context(&self) -> Context {
         Context {
             endpoints: self.endpoints.clone(),
-            tls_ca: self.tls_ca.clone(),
-            tls_cert: self.tls_cert.clone(),
-            tls_key: self.tls_key.clone(),
+            tls_ca: self.tls.tls_ca.clone(),
+            tls_cert: self.tls.tls_cert.clone(),
+            tls_key: self.tls.tls_key.clone(),
             time_zone: self.time_zone.clone(),
         }
     }

@@ -124,9 +124,9 @@ pub fn apply(matches: &ArgMatches, connection: &mut Connection) -> Result<(), Er
     }
     let context = connection.to_context().resolve(name, matches)?;
     connection.endpoints = context.endpoints;
-    connection.tls_ca = context.tls_ca;
-    connection.tls_cert = context.tls_cert;
-    connection.tls_key = context.tls_key;
+    connection.tls.tls_ca = context.tls_ca;
+    connection.tls.tls_cert = context.tls_cert;
+    connection.tls.tls_key = context.tls_key;
     Ok(())
 }
 

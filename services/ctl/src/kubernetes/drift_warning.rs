@@ -64,7 +64,7 @@ struct Change<'a> {
 /// We only look for Kubernetes objects if the user reaches the servers through `berthctl login` or
 /// a port-forward. Otherwise kubectl might point at a different cluster than berthctl does.
 pub fn warn(matches: &ArgMatches, connection: &Connection) {
-    let by_login = connection.to_context().is_encrypted() && connection.tls_ca.is_none();
+    let by_login = connection.to_context().is_encrypted() && connection.tls.tls_ca.is_none();
     let by_kubernetes = by_login || !connection.tunnels.is_empty();
     let Some(change) = Change::from_matches(matches).filter(|_| by_kubernetes) else {
         return;

@@ -120,9 +120,7 @@ fn connect(servers: &Servers, connection: &Connection) -> Result<Tunnelled, Erro
     let connection = Connection {
         endpoints: forwards.tunnels.keys().cloned().collect(),
         tunnels: forwards.tunnels.clone(),
-        tls_ca: None,
-        tls_cert: None,
-        tls_key: None,
+        tls: Default::default(),
         ..connection.clone()
     };
     let session = Session::open(&connection, Format::Table)?;
