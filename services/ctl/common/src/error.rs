@@ -194,21 +194,18 @@ fn next_step(error: &CallError) -> Option<&'static str> {
         CallError::OutcomeUnknown { .. } => {
             Some("check whether the change was applied before you repeat it")
         }
+        CallError::Protocol {
+            code: tonic::Code::Unimplemented,
+            ..
+        } => Some(
+            "check that the endpoint is a Berth server's client port, and upgrade the servers if \
+             they are older than berthctl; from a release before 0.9.0, upgrade to 0.9.0 first, \
+             then to this release",
+        ),
         CallError::Protocol { .. } => Some(
             "check that the endpoint is a Berth server's client port, and that berthctl and the server have the same version",
         ),
     }
-}
-
-/// Returns true if the call failed because the server is too old to implement that gRPC method.
-pub fn is_unknown_call(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::Call(CallError::Protocol {
-            code: tonic::Code::Unimplemented,
-            ..
-        })
-    )
 }
 
 #[cfg(test)]

@@ -128,47 +128,6 @@ impl Session {
         &self.connection.endpoints
     }
 
-    /// Fails if the leader is too old to support field masks, which were added in cluster
-    /// version 5. A leader that old would reset every setting that the command does not specify.
-    pub async fn check_masks(&self) -> Result<(), Error> {
-        self.check_release("reset the settings that you did not specify")
-            .await
-    }
-
-    /// Fails if the leader runs release 0.1.0, which is too old for the command. `mistake`
-    /// describes what that release would do wrong. The error message ends with "which would"
-    /// followed by `mistake`.
-    pub async fn check_release(&self, mistake: &str) -> Result<(), Error> {
-        self.check_version(5, mistake).await
-    }
-
-    /// Fails if the leader does not support a vSwitch's `outside` settings, which were added in
-    /// cluster version 7.
-    pub async fn check_outside(&self) -> Result<(), Error> {
-        self.check_version(7, "ignore the settings for masquerading and announcing")
-            .await
-    }
-
-    async fn check_version(&self, needed: u32, mistake: &str) -> Result<(), Error> {
-        let first = self.client.cluster_status(Default::default()).await?;
-        let leads = |member: &&v1::Member| member.id == first.leader_id;
-        let leader = first.members.iter().find(leads);
-        let endpoint = leader.map(|member| member.client_endpoint.clone());
-        let highest = match endpoint.filter(|_| first.leader_id != first.member_id) {
-            Some(endpoint) => self.cluster_status_of(&endpoint).await?.highest_version,
-            None => first.highest_version,
-        };
-        if highest < needed {
-            Err(Error::NothingFound {
-                what: format!("the leader runs an older Berth release, which would {mistake}"),
-                next: "upgrade the servers first, or use the berthctl version that matches them"
-                    .into(),
-            })
-        } else {
-            Ok(())
-        }
-    }
-
     /// Requests the cluster status from each configured endpoint, and returns each server's own
     /// answer.
     pub async fn each_cluster_status(

@@ -13,7 +13,6 @@ use berth_proto::v1;
 use super::cache::{HolderCache, Lookup};
 use super::callers::Callers;
 use berthctl_common::error::Error;
-use berthctl_common::error::is_unknown_call;
 use berthctl_common::time::Moment;
 
 /// The maximum number of addresses in one query, which is the API's limit. Each query runs on a
@@ -50,11 +49,7 @@ impl Servers<'_> {
             stale: self.stale,
             ..Default::default()
         };
-        let page = self
-            .client
-            .list_holdings(request)
-            .await
-            .map_err(explain_old_server)?;
+        let page = self.client.list_holdings(request).await?;
         cache.add_page(&mut [], &page);
         Ok(())
     }
@@ -89,13 +84,8 @@ impl Servers<'_> {
                 limit: CANDIDATES_MAX,
                 stale: self.stale,
             };
-            let answer =
-                match with_retries(async || Ok(self.client.list_callers(request.clone()).await?))
-                    .await
-                {
-                    Err(error) if is_unknown_call(&error) => return Ok(vec![older_release()]),
-                    answer => answer?,
-                };
+            let list = async || Ok(self.client.list_callers(request.clone()).await?);
+            let answer = with_retries(list).await?;
             answer
                 .callers
                 .into_iter()
@@ -142,10 +132,7 @@ impl Servers<'_> {
                 stale: self.stale,
                 ..Default::default()
             };
-            self.client
-                .list_holdings(request)
-                .await
-                .map_err(explain_old_server)
+            Ok(self.client.list_holdings(request).await?)
         };
         with_retries(list).await
     }
@@ -156,33 +143,9 @@ async fn with_retries<T>(call: impl AsyncFn() -> Result<T, Error>) -> Result<T, 
     let began = Instant::now();
     loop {
         match call().await {
-            Err(error) if began.elapsed() < OUTAGE_MAX && !is_unknown_call(&error) => {
-                error.ignore_if_transient()?
-            }
+            Err(error) if began.elapsed() < OUTAGE_MAX => error.ignore_if_transient()?,
             answer => return answer,
         }
         tokio::time::sleep(RETRY_AFTER).await;
-    }
-}
-
-fn older_release() -> v1::FlowGap {
-    v1::FlowGap {
-        message:
-            "the server runs an older Berth release, which names only the node; upgrade the servers"
-                .into(),
-        ..Default::default()
-    }
-}
-
-fn explain_old_server(error: berth_client::Error) -> Error {
-    match error {
-        berth_client::Error::Protocol {
-            code: tonic::Code::Unimplemented,
-            ..
-        } => Error::with_remedy(
-            "the server runs an older Berth release, which cannot list holdings",
-            "upgrade the servers, or ask about single addresses with `berthctl whohas --at`",
-        ),
-        error => error.into(),
     }
 }

@@ -150,10 +150,6 @@ impl Csv {
             );
             return Err(Error::with_remedy(what, SPLIT));
         }
-        let mut settings = request.subnets.iter().flat_map(|subnet| &subnet.settings);
-        if settings.any(|subnet| subnet.outside.is_some()) {
-            session.check_outside().await?;
-        }
         let nodes = if request.subnets.is_empty() {
             Vec::new()
         } else {

@@ -20,14 +20,9 @@ pub struct Survivor {
 /// The output of `berthd recover inspect`.
 #[derive(Deserialize)]
 struct Inspection {
-    cluster_id: String,
-    member_id: u64,
-    revision: u64,
-    voters: Vec<u64>,
     last_term: u64,
     missing_history: Vec<(u64, u64)>,
-    /// Servers before 0.8.0 print no summary, so the first four fields stand in for it.
-    summary: Option<Summary>,
+    summary: Summary,
 }
 
 pub fn label(folder: &Location) -> String {
@@ -136,13 +131,7 @@ fn read(
             return Ok(None);
         }
     };
-    let mut summary = found.summary.unwrap_or(Summary {
-        cluster_id: found.cluster_id,
-        member_id: found.member_id,
-        revision: found.revision,
-        voters: found.voters,
-        ..Summary::default()
-    });
+    let mut summary = found.summary;
     summary.has_whole_history = found.missing_history.is_empty();
     Ok(Some(Candidate {
         last_term: found.last_term,

@@ -4,7 +4,6 @@
 mod cloud;
 mod history;
 mod observe;
-mod old_servers;
 mod repair;
 mod watch;
 

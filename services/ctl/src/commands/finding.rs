@@ -20,8 +20,6 @@ Example:
 
 Until the end, the finding fails neither `check` nor `status`, also if it goes away and comes back. Repeat the command to change the end.";
 
-const OLD_SERVERS: &str = "servers before 0.5.0 list only some findings, without IDs and severities; run `berthctl check`, or upgrade them";
-
 /// The subcommands of `berthctl finding`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -122,9 +120,6 @@ async fn list(session: &Session) -> Result<Box<dyn Document>, Error> {
     }
     let mut list = List::new(items, listed.revision);
     list.left_out = listed.left_out;
-    if !listed.has_severities {
-        list.left_out.push(OLD_SERVERS.to_owned());
-    }
     if listed.reports_pending {
         list.left_out.push(
             "the leader is new, and has not heard all nodes yet; ask again in a minute".into(),

@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 
 use crate::commands::holder_options::{not_empty, place_subject};
 use crate::commands::holdings::pages;
-use berthctl_common::error::{Error, is_unknown_call};
+use berthctl_common::error::Error;
 use berthctl_common::options::period::Period;
 use berthctl_common::output::Document;
 use berthctl_common::output::pieces::Printed;
@@ -82,20 +82,8 @@ impl Flows {
         let is_retention = self.retention;
         let until = self.until;
         let request = self.into_request()?;
-        let answer = match session
-            .client_with_long_timeout()
-            .list_flows(request.clone())
-            .await
-            .map_err(Error::from)
-        {
-            Err(error) if is_unknown_call(&error) => {
-                return Err(Error::with_remedy(
-                    "the server runs an older release, which has no flows",
-                    "upgrade Berth",
-                ));
-            }
-            answer => answer?,
-        };
+        let client = session.client_with_long_timeout();
+        let answer = client.list_flows(request.clone()).await?;
         if is_retention {
             return Ok(Box::new(flow::Retention {
                 items: answer.retention,

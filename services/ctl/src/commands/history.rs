@@ -87,9 +87,6 @@ impl History {
     /// Returns the newest matching events. With `--all`, prints all matching events instead, page
     /// by page from the oldest.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        if self.words.is_some() || self.eni.is_some() {
-            session.check_release("ignore --words and --eni").await?;
-        }
         let pages = self.pages(session)?;
         self.note_refusals(session, &pages.holders.pod).await;
         if self.all && !self.follow {
@@ -177,7 +174,7 @@ impl History {
             stale: self.freshness.stale,
             ..Default::default()
         };
-        // Ignore errors, because this is only a hint and older servers do not support the call.
+        // Ignore errors, because this is only a hint.
         let answer = session.client().list_refused_pods(request).await;
         for refused in answer.unwrap_or_default().pods {
             let node = refused.node;

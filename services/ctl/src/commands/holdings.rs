@@ -8,7 +8,7 @@ use berth_proto::v1;
 use clap::Args;
 
 use crate::commands::holder_options::{Holders, holdings_request};
-use berthctl_common::error::{Error, is_unknown_call};
+use berthctl_common::error::Error;
 use berthctl_common::options::freshness::Freshness;
 use berthctl_common::options::period::Period;
 use berthctl_common::output::Document;
@@ -125,16 +125,8 @@ async fn read(
     answer: &mut holding::Holdings,
     progress: Option<&mut Progress>,
 ) -> Result<usize, Error> {
-    let page = match pages.next().await.map_err(Error::from) {
-        Err(error) if is_unknown_call(&error) => {
-            return Err(Error::with_remedy(
-                "the server runs an older release, which cannot list holdings",
-                "upgrade the servers, or use `berthctl whohas --at` and `berthctl history`",
-            ));
-        }
-        Err(error) => return Err(error),
-        Ok(None) => return Ok(0),
-        Ok(Some(page)) => page,
+    let Some(page) = pages.next().await? else {
+        return Ok(0);
     };
     if let Some(progress) = progress {
         progress.show(pages::describe_progress(&page));

@@ -108,15 +108,14 @@ fn all_pages_are_fetched() {
     );
 }
 
-/// Promise: a server that would ignore a filter of the history is refused, rather than its answer shown as filtered.
+/// Promise: a server that lacks a call gets a refusal that names the upgrade step.
 #[test]
-fn an_ignored_filter_is_refused() {
-    let endpoint = StandIn::default().serve();
-    for filter in ["--namespace=shop", "--by=ada", "web-*"] {
-        let output = run(&[&endpoint], &["history", filter]);
-        assert!(!output.status.success() && output.stdout.is_empty());
-        assert!(text(&output.stderr).contains("upgrade the servers"));
-    }
+fn a_missing_call_names_the_upgrade_step() {
+    let output = run(&[&StandIn::default().serve()], &["holdings"]);
+    assert!(!output.status.success() && output.stdout.is_empty());
+    let said = text(&output.stderr);
+    let step = "upgrade to 0.9.0 first, then to this release";
+    assert!(said.contains(step), "{said}");
 }
 
 /// Promise: where no claim ends soon, nobody reads that there is no claim.

@@ -1,7 +1,9 @@
-//! Promise: the JSON documents of the releases stay what they were, whatever comes in addition: scripts read them.
+//! Promise: the JSON documents of the last release keep all their fields, because scripts read
+//! them.
 //!
-//! `tests/released` has what the program of each release printed: command, then the answers of a server that says everything and of one that
-//! says nothing. For a new release, copy the last file, add each new command with `[]`, and let the release's program fill it in:
+//! `tests/released` has what that release's berthctl printed for each command: first for a server
+//! that fills every field, then for one that fills none. For a new release, rename the file, change
+//! `RELEASE`, add each new command with `[]`, and let the release's program fill it in:
 //! `BERTH_RECORD=/path/to/berthctl cargo test -p berthctl --test commands released::`
 
 mod stand_in;
@@ -17,6 +19,7 @@ use stand_in::StandIn;
 
 use crate::simulated;
 
+const RELEASE: &str = "0.9.0";
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 /// Has each release's wire.
 const GOLDEN: &str = concat!(
@@ -26,6 +29,15 @@ const GOLDEN: &str = concat!(
 
 /// Fields that hold sentences for people. A sentence may be reworded, but must stay.
 const SENTENCES: [&str; 3] = [".findings", ".findings.message", ".notes"];
+
+/// The commands that are recorded only for the server that fills every field. They judge findings
+/// by their severity, which a real server never leaves out.
+const NEED_SEVERITIES: [&str; 4] = [
+    "check",
+    "check --only-given --history",
+    "check --watch --looks 1",
+    "finding list",
+];
 
 /// The documents of each command.
 type Documents = BTreeMap<String, Vec<Value>>;
@@ -99,51 +111,37 @@ fn printed(program: &Path, command: &str, endpoint: &str, cloud: &str) -> Value 
 fn documents_stay_what_they_were() {
     let released = std::env::var_os("BERTH_RECORD").map(PathBuf::from);
     let cloud = simulated::cloud();
-    let files = fs::read_dir(SAMPLES).expect("the samples");
-    let mut files: Vec<PathBuf> = files.map(|file| file.expect("a file").path()).collect();
-    assert!(!files.is_empty());
-    if !berth_testkit_core::is_long_run() {
-        // The newest release has the longest sample, with the fields of all earlier ones.
-        files.sort_by_key(|file| fs::metadata(file).expect("a file").len());
-        files = Vec::from_iter(files.pop());
-    }
-    if let Some(program) = &released {
-        let version = Command::new(program)
-            .arg("--version")
-            .output()
-            .expect("it runs");
-        let version = String::from_utf8_lossy(&version.stdout);
-        let release = version.split_whitespace().nth(1).expect("a version");
-        files = vec![format!("{SAMPLES}/{release}.json").into()];
-    }
-    for file in files {
-        let release = file.file_stem().expect("a name").display();
-        let wire = fs::read(format!("{GOLDEN}/{release}/wire.bin")).expect("its wire");
-        let recorded = fs::read_to_string(&file).expect("it is there");
-        let mut recorded: Documents = serde_json::from_str(&recorded).expect("documents");
-        let wire = DescriptorPool::decode(&wire[..]).expect("descriptors");
-        let servers = [true, false].map(|is_full| StandIn::serve(&wire, is_full));
-        let program = released
-            .as_deref()
-            .unwrap_or(Path::new(env!("CARGO_BIN_EXE_berthctl")));
-        let mut found = Vec::new();
-        for (command, old) in &mut recorded {
-            let new = { servers.iter() }.map(|server| printed(program, command, server, &cloud));
-            let new: Vec<Value> = new.collect();
-            match &released {
-                Some(_) => *old = new,
-                None => found.extend(changes(command, &old.clone().into(), &new.into())),
-            }
+    let file = format!("{SAMPLES}/{RELEASE}.json");
+    let wire = fs::read(format!("{GOLDEN}/{RELEASE}/wire.bin")).expect("its wire");
+    let recorded = fs::read_to_string(&file).expect("it is there");
+    let mut recorded: Documents = serde_json::from_str(&recorded).expect("documents");
+    let wire = DescriptorPool::decode(&wire[..]).expect("descriptors");
+    let servers = [true, false].map(|is_full| StandIn::serve(&wire, is_full));
+    let program = released
+        .as_deref()
+        .unwrap_or(Path::new(env!("CARGO_BIN_EXE_berthctl")));
+    let mut found = Vec::new();
+    for (command, old) in &mut recorded {
+        let asked = if NEED_SEVERITIES.contains(&command.as_str()) {
+            &servers[..1]
+        } else {
+            &servers[..]
+        };
+        let new = { asked.iter() }.map(|server| printed(program, command, server, &cloud));
+        let new: Vec<Value> = new.collect();
+        match &released {
+            Some(_) => *old = new,
+            None => found.extend(changes(command, &old.clone().into(), &new.into())),
         }
-        assert!(found.is_empty(), "{release}:\n{}", found.join("\n"));
-        if released.is_some() {
-            let lines = recorded.iter().map(|(command, documents)| {
-                let documents = serde_json::to_string(documents).expect("JSON");
-                format!("{}: {documents}", Value::from(command.as_str()))
-            });
-            let text = lines.collect::<Vec<_>>().join(",\n");
-            fs::write(&file, format!("{{\n{text}\n}}\n")).expect("the file can be written");
-        }
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+    if released.is_some() {
+        let lines = recorded.iter().map(|(command, documents)| {
+            let documents = serde_json::to_string(documents).expect("JSON");
+            format!("{}: {documents}", Value::from(command.as_str()))
+        });
+        let text = lines.collect::<Vec<_>>().join(",\n");
+        fs::write(&file, format!("{{\n{text}\n}}\n")).expect("the file can be written");
     }
 }
 

@@ -177,6 +177,13 @@ impl FakeAdmin for StandIn {
         Ok(Response::new(ListClaimsResponse::default()))
     }
 
+    async fn list_warnings(
+        &self,
+        _: Request<ListWarningsRequest>,
+    ) -> Result<Response<ListWarningsResponse>, Status> {
+        Ok(Response::new(ListWarningsResponse::default()))
+    }
+
     async fn who_has(
         &self,
         request: Request<WhoHasRequest>,

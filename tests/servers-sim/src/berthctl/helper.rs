@@ -94,10 +94,6 @@ fn execute(world: &mut World, task: &Task, node: &str) -> Result<Value, &'static
             let summary = &open(world, &task.place, node)?.summary;
             let missing = Vec::from_iter((!summary.has_whole_history).then_some([1, 1]));
             Ok(json!({
-                "cluster_id": summary.cluster_id,
-                "member_id": summary.member_id,
-                "revision": summary.revision,
-                "voters": summary.voters,
                 "last_term": 0,
                 "missing_history": missing,
                 "summary": summary,

@@ -116,7 +116,6 @@ impl Set {
         }
         let omitted = self.omitted();
         let nodes = field_mask::trimmed(&self.nodes);
-        let is_limited = !field_mask::trimmed(&self.vswitches).is_empty();
         let request = v1::SetBgpPeerRequest {
             change: Some(self.change.to_wire()),
             keep_password: password.is_none() && !self.no_password,
@@ -124,12 +123,6 @@ impl Set {
         };
         let answer = session.client().set_bgp_peer(request).await;
         let peer = answer.map_err(|error| with_reset_hint(error, &omitted))?;
-        if is_limited && peer.vswitches.is_empty() {
-            return Err(Error::with_remedy(
-                "the servers are too old for --vswitch, so this peer gets all routes",
-                "upgrade them and repeat the command, or delete the peer",
-            ));
-        }
         warn_of_unknown_nodes(session, nodes).await;
         Ok(Box::new(peer))
     }

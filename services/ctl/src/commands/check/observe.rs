@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use berth_client::Client;
 use berth_proto::v1;
 
-use super::{Replicas, old_servers};
+use super::Replicas;
 use berthctl_common::error::Error;
 use berthctl_common::output::view::check::{BgpSessions, CheckReport, Observations};
 use berthctl_common::session::Session;
@@ -17,7 +17,6 @@ const ROUNDS_MAX: u32 = 40;
 /// The pause between two rounds of querying the servers for their ledger digests.
 const PAUSE: Duration = Duration::from_millis(100);
 
-const NO_WARNINGS: &str = "the cluster's warnings are missing from this report, because the servers are too old to list them; upgrade them";
 const REPORTS_PENDING: &str =
     "could not compare all nodes, because the leader is new; run the check again";
 /// The longest time to wait for the agents and the operator to report to a new leader. The leader
@@ -36,9 +35,7 @@ pub(super) async fn check_after_reports(
     session: &Session,
     replicas: &Replicas,
 ) -> Result<CheckReport, Error> {
-    let is_early = |report: &CheckReport| {
-        report.holds && report.not_compared.iter().any(|gap| gap == REPORTS_PENDING)
-    };
+    let is_early = |report: &CheckReport| report.holds && report.are_reports_pending;
     let end = Instant::now() + REPORTS_TIMEOUT;
     let mut report = check_once(session, replicas).await?;
     if is_early(&report) {
@@ -105,42 +102,16 @@ pub(super) async fn check_once(
 /// Fetches the problems that the leader has detected. If the request fails, that is recorded as a
 /// failure of the check.
 async fn list_findings(session: &Session, seen: &mut Observations) -> v1::ListWarningsResponse {
-    let mut listed = match session
-        .client_with_long_timeout()
-        .list_warnings(Default::default())
-        .await
-    {
-        Ok(listed) => listed,
-        Err(error) if is_unknown_call(&error) => v1::ListWarningsResponse {
-            left_out: vec![NO_WARNINGS.to_owned()],
-            ..Default::default()
-        },
-        Err(error) => {
-            seen.record_problem(&format!(
-                "cannot fetch the leader's findings: {error}; run the check again"
-            ));
-            return v1::ListWarningsResponse::default();
-        }
-    };
-    if !listed.has_severities {
-        old_servers::collect_errors(session, seen, &mut listed).await;
-    }
-    listed
+    let client = session.client_with_long_timeout();
+    let listed = client.list_warnings(Default::default()).await;
+    listed.unwrap_or_else(|error| {
+        seen.record_findings_failure(Error::from(error).to_full_message());
+        v1::ListWarningsResponse::default()
+    })
 }
 
-fn is_unknown_call(error: &berth_client::Error) -> bool {
-    matches!(
-        error,
-        berth_client::Error::Protocol {
-            code: tonic::Code::Unimplemented,
-            ..
-        }
-    )
-}
-
-/// Counts the cluster's BGP sessions. Returns `None` if the call fails, as it does on older
-/// servers. That is harmless, because a session that is down is also reported in the leader's list
-/// of problems.
+/// Counts the cluster's BGP sessions. Returns `None` if the call fails. That is harmless, because a
+/// session that is down is also reported in the leader's list of problems.
 async fn count_bgp_sessions(session: &Session) -> Option<BgpSessions> {
     let request = v1::ListBgpPeersRequest {
         with_sessions: true,
@@ -176,8 +147,7 @@ async fn compare_histories(
     let answers = session
         .each(endpoints, |client| hash(client, newest))
         .await?;
-    // Skip servers that do not answer. Either they are too old to support this call, or another
-    // part of the check reports them as unreachable.
+    // Skip servers that do not answer, because another part of the check reports them.
     let answered = answers
         .into_iter()
         .filter_map(|(endpoint, answer)| Some((endpoint, answer.ok()?)));

@@ -12,8 +12,6 @@ use berthctl_common::session::Session;
 use berthctl_common::time::Moment;
 
 const HEADING: &str = "Options of an egress claim (NAMESPACE/egress=NAME)";
-/// The lowest cluster version at which the servers store an egress claim's `except` list.
-const EXCEPT_VERSION: u32 = 12;
 /// How long the servers remember a request ID.
 const REQUEST_ID_LIFETIME_MS: u64 = 10 * 60 * 1_000;
 
@@ -109,7 +107,6 @@ impl Settings {
                 ));
             }
         }
-        check_version(session, &spec).await?;
         request.spec = Some(spec);
         let client = session.client_with_long_timeout();
         Ok(client.set_egress_claim(request).await?)
@@ -128,7 +125,6 @@ impl Settings {
         let claim = get(session, &name).await?;
         check_not_ending(&claim)?;
         let spec = self.apply_to(claim.egress.and_then(|status| status.spec))?;
-        check_version(session, &spec).await?;
         let request = v1::SetEgressClaimRequest {
             change: Some(change.to_wire()),
             name,
@@ -222,27 +218,6 @@ fn check_not_ending(claim: &v1::Claim) -> Result<(), Error> {
             format!(
                 "create it again when it is gone; `berthctl claim delete {name}` names the nodes that it waits for"
             ),
-        ));
-    }
-    Ok(())
-}
-
-/// Fails if the spec has an `except` list and the servers are too old to store it.
-///
-/// Call this before sending the spec, because a server of release 0.8.0 would silently ignore the
-/// list and apply the rest. The excepted hosts would then see the claim's address.
-async fn check_version(session: &Session, spec: &v1::EgressSpec) -> Result<(), Error> {
-    if spec.except.is_empty() {
-        return Ok(());
-    }
-    let status = session.client().cluster_status(Default::default()).await?;
-    let current = status.cluster_version;
-    if current < EXCEPT_VERSION {
-        return Err(Error::with_remedy(
-            format!(
-                "--except needs cluster version {EXCEPT_VERSION}, but the cluster is at {current}, so nothing was changed"
-            ),
-            "upgrade all servers to 0.9.0 or later (see `berthctl version show`), or leave out --except",
         ));
     }
     Ok(())

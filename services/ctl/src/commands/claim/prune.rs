@@ -111,16 +111,10 @@ pub(super) async fn orphans(session: &Session, namespace: String) -> Result<List
         ..Default::default()
     };
     let all = all_pages(session, request).await?;
-    // Older servers ignore the `orphaned` filter and list every claim. Fail in that case, so that
-    // claims in use are not treated as orphaned.
-    if all.items.iter().any(|claim| claim.orphaned_by.is_empty()) {
-        return Err(Error::with_remedy(
-            "the servers cannot tell which claims are orphaned",
-            "upgrade them to 0.6.0 or later",
-        ));
-    }
-    Ok(List::new(
-        all.items.into_iter().map(Orphan).collect(),
-        all.revision,
-    ))
+    // These claims may be deleted, so require the server's reason for each.
+    let orphaned = all
+        .items
+        .into_iter()
+        .filter(|claim| !claim.orphaned_by.is_empty());
+    Ok(List::new(orphaned.map(Orphan).collect(), all.revision))
 }

@@ -329,18 +329,13 @@ fn pod_failed_error(pod: &Value) -> Error {
     let status = &pod["status"];
     let log = &status["containerStatuses"][0]["state"]["terminated"]["message"];
     let why = log.as_str().unwrap_or(text(&status["message"]));
-    let next = if why.contains("unrecognized subcommand") {
-        "the berth-agent image is too old for this test: upgrade Berth first"
-    } else {
-        "try again, or choose other nodes with --node"
-    };
     Error::with_remedy(
         format!(
             "{} failed: {}",
             describe(pod),
             why.lines().next().unwrap_or_default()
         ),
-        next,
+        "try again, or choose other nodes with --node",
     )
 }
 

@@ -77,8 +77,8 @@ impl Pages<'_> {
     /// Fetches the next page in chronological order. Also returns a flag that is true if more
     /// events are already available.
     ///
-    /// Besides the page token, we record the last revision that we have read. Servers of release
-    /// 0.1.0 return no page tokens, so that revision is the only way to continue.
+    /// Besides the page token, we record the last revision that we have read. The last page has no
+    /// token, so `--follow` continues from that revision.
     pub async fn next(&mut self) -> Result<(Events, bool), Error> {
         let page = self.fetch().await?;
         let before = self.request.after_revision;
@@ -94,24 +94,8 @@ impl Pages<'_> {
     }
 
     async fn fetch(&self) -> Result<v1::ListHistoryResponse, Error> {
-        let page = self
-            .session
-            .client()
-            .list_history(self.request.clone())
-            .await?;
-        if self.request.holders.is_some() && !page.holders_filtered {
-            return Err(Error::with_remedy(
-                "the server runs an older release, whose history takes only one address or one full name",
-                "upgrade the servers first, or use `berthctl holdings`",
-            ));
-        }
-        if page.filtered || self.request.namespace.is_empty() && self.request.by.is_empty() {
-            return Ok(page);
-        }
-        Err(Error::with_remedy(
-            "the server runs an older release, which would ignore --namespace and --by",
-            "upgrade the servers first, or use --words",
-        ))
+        let client = self.session.client();
+        Ok(client.list_history(self.request.clone()).await?)
     }
 
     fn apply_filters(&self, page: v1::ListHistoryResponse) -> Result<Events, Error> {

@@ -4,13 +4,13 @@
 use std::time::{Duration, Instant};
 
 use berth_proto::v1;
+use berth_proto::v1::HistoryGapCause;
 use berth_proto::v1::list_history_request::Subject;
 
 use super::pages::Pages;
 use crate::commands::holder_options::holdings_request;
 use crate::commands::holdings::pages as holdings;
 use berthctl_common::error::Error;
-use berthctl_common::error::is_unknown_call;
 use berthctl_common::output::Format;
 use berthctl_common::output::listing::Filter;
 use berthctl_common::output::view::event::{Events, initial_holder_event};
@@ -114,24 +114,21 @@ impl<'a> InitialHolders<'a> {
             && let Some(pages) = self.pages.as_mut()
         {
             let is_first = !pages.is_begun();
-            match pages.next().await.map_err(Error::from) {
-                Ok(None) => break,
-                Ok(Some(page)) => {
-                    // Warn if events were lost or a clock was wrong at the start of the period,
-                    // because the real holders may then have been different.
-                    let lost = page.gaps.iter().filter(|gap| {
-                        is_first && ["recovery", "clock"].contains(&gap.cause.as_str())
-                    });
-                    self.left_out
-                        .extend(lost.map(|gap| with_local_times(&gap.message)));
-                    found.extend(self.apply_filters(page.holdings)?);
-                }
-                Err(error) if is_unknown_call(&error) && is_first => {
-                    self.pages = None;
-                    self.note_omission("pods that already had their address at the start of the period are not shown, because the server runs an older release; upgrade the servers, or use `berthctl whohas --at`".into());
-                }
-                Err(error) => return Err(error),
-            }
+            let Some(page) = pages.next().await? else {
+                break;
+            };
+            // Warn if events were lost or a clock was wrong at the start of the period, because
+            // the real holders may then have been different.
+            let lost = page.gaps.iter().filter(|gap| {
+                is_first
+                    && matches!(
+                        gap.cause(),
+                        HistoryGapCause::Recovery | HistoryGapCause::Clock
+                    )
+            });
+            self.left_out
+                .extend(lost.map(|gap| with_local_times(&gap.message)));
+            found.extend(self.apply_filters(page.holdings)?);
         }
         holdings::sort(&mut found);
         Ok(found)

@@ -1,8 +1,7 @@
 //! Chooses the server-side index that answers a history query.
 //!
 //! The request's `subject` selects the index. It is one exact name, such as an address or a pod.
-//! Older servers understand only a subject and a namespace, so we express the query that way if we
-//! can.
+//! The request's `holders` is set only if the subject and the namespace do not express the query.
 
 use std::mem::take;
 use std::net::IpAddr;

@@ -74,13 +74,6 @@ impl Register {
             pool: self.pool.unwrap_or_default(),
             update_mask: named,
         };
-        let known = session.client().get_node(v1::GetNodeRequest {
-            name: request.name.clone(),
-            stale: false,
-        });
-        if known.await.is_ok() {
-            session.check_masks().await?;
-        }
         let made = session.client().register_node(request).await?;
         Ok(Box::new(made))
     }

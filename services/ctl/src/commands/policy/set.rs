@@ -91,15 +91,6 @@ impl Set {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let is_dry_run = self.dry_run;
         let request = self.to_wire();
-        let known = session
-            .client()
-            .get_pod_networking(v1::GetPodNetworkingRequest {
-                name: request.name.clone(),
-                stale: false,
-            });
-        if known.await.is_ok() {
-            session.check_masks().await?;
-        }
         let made = session.client().set_pod_networking(request).await?;
         Ok(if is_dry_run {
             Box::new(DryRun(made))

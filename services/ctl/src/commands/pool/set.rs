@@ -196,7 +196,6 @@ impl Set {
             ));
         }
         if let Ok(known) = known {
-            session.check_masks().await?;
             let becomes_exclusive =
                 self.mode == Some(Mode::Exclusive) && known.mode != request.mode;
             if becomes_exclusive && self.max_idle.is_none() && known.max_idle > MAX_IDLE_EXCLUSIVE {

@@ -127,8 +127,8 @@ pub fn record(set: &StatefulSet) -> Result<Option<Record>, Error> {
     })
 }
 
-/// Parses the operator's list of folders. An operator before 0.8.0 publishes none. An unreadable
-/// list is an error, because a recovery without it could miss the newest data.
+/// Parses the operator's list of folders. The key is missing until the operator has published one.
+/// An unreadable list is an error, because a recovery without it could miss the newest data.
 fn folders(objects: &Objects, namespace: &str) -> Result<Vec<Location>, Error> {
     let text = objects.value(CONFIG_MAP, FOLDERS).unwrap_or("[]");
     serde_json::from_str(text).map_err(|error| {

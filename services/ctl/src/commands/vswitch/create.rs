@@ -86,30 +86,9 @@ pub struct Create {
 
 impl Create {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let namespaces = self.namespaces.clone();
         let change = self.change.clone();
         let description = self.description.clone();
-        let request = self.request();
-        if request.outside.is_some() {
-            session.check_outside().await?;
-        }
-        let names_auto_assign = request.auto_assign.is_some();
-        let made = session.client().create_vswitch(request).await?;
-        if names_auto_assign && made.auto_assign.is_none() {
-            return Err(Error::with_remedy(
-                format!(
-                    "vSwitch {} was created, but the servers are too old for --auto-assign",
-                    made.name
-                ),
-                format!(
-                    "upgrade them, and run `berthctl vswitch set {} --auto-assign BOOL`",
-                    made.name
-                ),
-            ));
-        }
-        // Set the allowed namespaces again in a separate call, because older servers ignore them in
-        // the create request.
-        let made = namespaces.apply(session, made, &change).await?;
+        let made = session.client().create_vswitch(self.request()).await?;
         Ok(Box::new(
             description.apply_to_vswitch(session, made, &change).await?,
         ))

@@ -26,8 +26,8 @@ pub struct Namespaces {
 
 /// Validates a namespace name.
 ///
-/// A command first makes its main change, and then sets the namespaces in a second call. If we left
-/// the check to the server, the command would fail halfway.
+/// `vswitch set` first makes its main change, and then sets the namespaces in a second call. If we
+/// left the check to the server, the command would fail halfway.
 fn name(text: &str) -> Result<String, &'static str> {
     let is_allowed = |c| matches!(c, 'a'..='z' | '0'..='9' | '-');
     match text.trim() {

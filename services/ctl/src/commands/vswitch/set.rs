@@ -115,10 +115,6 @@ impl Set {
             outside: self.outside.into_wire(),
             auto_assign: self.auto_assign,
         };
-        match request.outside {
-            Some(_) => session.check_outside().await?,
-            None => session.check_masks().await?,
-        }
         let client = session.client_with_long_timeout();
         let made = client.set_vswitch(request).await?;
         let made = self.namespaces.apply(session, made, &self.change).await?;

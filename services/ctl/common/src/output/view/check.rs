@@ -78,6 +78,9 @@ pub struct CheckReport {
     /// Notes that tell the user which warnings were omitted from the list.
     #[serde(skip)]
     pub left_out: Vec<String>,
+    /// True if the leader is so new that some agents or the operator have not reported to it yet.
+    #[serde(skip)]
+    pub are_reports_pending: bool,
     /// The Raft role, term and revision that each server reported.
     #[serde(skip)]
     standing: BTreeMap<String, RaftState>,
@@ -108,14 +111,6 @@ impl CheckReport {
     /// only on the severity that the leader assigned, not on its reason.
     pub fn add_findings(&mut self, listed: v1::ListWarningsResponse) {
         (self.errors, self.warnings) = listed.warnings.into_iter().partition(is_error);
-        if !listed.has_severities {
-            self.warnings.retain(|warning| {
-                !self
-                    .findings
-                    .iter()
-                    .any(|known| known.contains(&warning.message))
-            });
-        }
         self.findings.extend(self.errors.iter().map(sentence));
         // Remove repeated messages. If several pods use the same address, the leader reports the
         // same message once for each pod.
@@ -131,6 +126,7 @@ impl CheckReport {
         self.acknowledged = listed.acknowledged;
         self.not_compared = listed.not_compared;
         self.left_out = listed.left_out;
+        self.are_reports_pending = listed.reports_pending;
     }
 
     /// Adds the results of verifying the servers' histories.
@@ -240,7 +236,6 @@ mod tests {
             let mut report = Observations::default().report();
             report.add_findings(v1::ListWarningsResponse {
                 warnings: vec![finding],
-                has_severities: true,
                 ..Default::default()
             });
             assert_eq!(report.holds, holds, "{severity}");

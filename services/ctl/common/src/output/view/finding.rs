@@ -1,15 +1,16 @@
 //! Displays findings (the problems that the servers have detected) and their acknowledgements.
 
+use berth_conventions::reason::Severity;
 use berth_proto::v1;
 
 use super::{Item, moment};
 use crate::output::Document;
 
 /// Returns true if the problem is an error. A severity that we do not recognize comes from a newer
-/// release, and counts as an error. An empty severity is not an error, because servers before 0.5.0
-/// send none.
+/// release, and counts as an error.
 pub fn is_error(finding: &v1::Trouble) -> bool {
-    !["", "warning", "note"].contains(&finding.severity.as_str())
+    let lesser = [Severity::Warning, Severity::Note].map(Severity::name);
+    !lesser.contains(&finding.severity.as_str())
 }
 
 /// Returns the problem's message. An agent's message does not name its node, and a message about a

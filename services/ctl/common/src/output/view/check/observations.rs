@@ -25,11 +25,8 @@ pub struct Observations {
     /// Maps each endpoint to the revision that we asked about and the server's answer. The answer
     /// is the hash of its history at that revision, or an error message.
     hashes: BTreeMap<String, (u64, Result<String, String>)>,
-    /// Messages about problems with pods and nodes, such as a sandbox whose addresses differ from
-    /// the ledger, or two machines with one node name.
-    differing: Vec<String>,
-    /// Messages about possible problems that the check cannot confirm. See [`CheckReport::notes`].
-    notes: Vec<String>,
+    /// The reason why the leader's findings could not be fetched.
+    findings_failure: Option<String>,
 }
 
 /// The Raft state that a server reports about itself.
@@ -93,74 +90,9 @@ impl Observations {
             .insert(endpoint.to_owned(), (revision, Err(why)));
     }
 
-    /// Records that a node's agent found different addresses in a sandbox than Berth assigned to
-    /// it.
-    pub fn record_address_difference(&mut self, node: &str, difference: &v1::AddressDifference) {
-        let key = difference.attachment.clone().unwrap_or_default();
-        let pod = difference.pod.clone().unwrap_or_default();
-        let container = key.container_id;
-        let interface = key.interface;
-        let whose = format!("pod {}/{} (sandbox {container})", pod.namespace, pod.name);
-        let missing = &difference.missing;
-        let others = &difference.others;
-        let missing = missing.join(", ");
-        let others = others.join(", ");
-        let what = match (missing.is_empty(), others.is_empty()) {
-            (false, true) => format!("was assigned {missing}, but does not have it on {interface}"),
-            (false, false) => {
-                format!("was assigned {missing}, but has {others} on {interface} instead")
-            }
-            _ => format!("also has {others} on {interface}, which Berth did not assign to it"),
-        };
-        self.differing.push(format!(
-            "node {node}: {whose} {what}; unless you changed its addresses on purpose, re-create the pod"
-        ));
-    }
-
-    /// Records a message about a problem with a pod or node, which makes the check fail.
-    pub fn record_problem(&mut self, warning: &str) {
-        self.differing.push(warning.to_owned());
-    }
-
-    /// Records that a second machine is using a node's name.
-    pub fn record_duplicate_node(&mut self, node: &v1::Session, other: &v1::OtherMachine) {
-        let name = &node.node;
-        let boot = &node.boot_id;
-        let ago = other.heard_ms_ago / 1_000;
-        let identity = match other.identity.as_str() {
-            "" => String::new(),
-            identity => format!(" ({identity})"),
-        };
-        self.differing.push(format!(
-            "node {name}: two machines use this name, with boot IDs {boot} and {}{identity}. The second was last refused {ago} s ago; \
-             rename it, or see its agent's log for the command that replaces the node",
-            other.boot_id
-        ));
-    }
-
-    /// Records that a pod has the first address of a vSwitch that has no gateway. A bridge on the
-    /// pod's node takes that same address for itself. The check fails if the conflict is certain.
-    /// Otherwise it only prints a note.
-    pub fn record_gateway_conflict(&mut self, vswitch: &str, taken: &v1::GatewayTaken) {
-        let row = taken.allocation.clone().unwrap_or_default();
-        let pod = row.pod.unwrap_or_default();
-        let address = &taken.address;
-        let whose = format!("node {}: pod {}/{}", row.node, pod.namespace, pod.name);
-        let remedy = format!(
-            "delete the pod, and set the gateway to {address}: in the Helm value `subnets` or the VSwitch object if one defines \
-             the vSwitch, or else with `berthctl vswitch set {vswitch} --gateway {address}`"
-        );
-        if taken.is_certain {
-            self.differing.push(format!(
-                "{whose} and the node's bridge both use {address}, because vSwitch {vswitch} has no gateway and the bridge takes its \
-                 first address; {remedy}"
-            ))
-        } else {
-            self.notes.push(format!(
-                "{whose} has {address}, the first address of vSwitch {vswitch}, which has no gateway. A bridge with isGateway would \
-                 use the same address; if the network has one, {remedy}"
-            ))
-        }
+    /// Records that the leader's findings could not be fetched, which makes the check fail.
+    pub fn record_findings_failure(&mut self, why: String) {
+        self.findings_failure = Some(why);
     }
 
     /// Records that a server did not answer, and why.
@@ -277,7 +209,11 @@ impl Observations {
         findings.extend(self.differences());
         findings.extend(self.check_read());
         findings.extend(self.check_histories());
-        findings.extend(self.differing.iter().cloned());
+        findings.extend(
+            self.findings_failure.iter().map(|why| {
+                format!("cannot fetch the leader's findings: {why}; run the check again")
+            }),
+        );
         for name in self.not_compared() {
             findings.push(format!("cannot compare {name} with the other replicas, because they were never at the same log index; run the check again when \
              the cluster is less busy"));
@@ -313,7 +249,7 @@ impl Observations {
             replicas,
             histories: Vec::new(),
             findings,
-            notes: self.notes,
+            notes: Vec::new(),
             not_compared: Vec::new(),
             errors: Vec::new(),
             acknowledged: Vec::new(),
@@ -321,6 +257,7 @@ impl Observations {
             bgp_sessions: None,
             reached: None,
             left_out: Vec::new(),
+            are_reports_pending: false,
             standing: self.raft_states,
         }
     }
@@ -351,7 +288,8 @@ mod tests {
         assert!(seen.report().holds);
     }
 
-    /// Promise (negative control): a different digest, a broken rule, a silent or uncompared replica, a pod without its address never passes.
+    /// Promise (negative control): a different digest, a broken rule, a silent or uncompared
+    /// replica, or a missing list of findings never passes.
     #[test]
     fn nothing_bad_passes() {
         let mut differ = Observations::default();
@@ -371,28 +309,10 @@ mod tests {
         let mut uncompared = Observations::default();
         uncompared.record_digest("a", answer(5, "x"));
         uncompared.record_digest("b", answer(6, "y"));
-        let mut elsewhere = Observations::default();
-        elsewhere.record_digest("a", answer(5, "x"));
-        let difference = v1::AddressDifference {
-            missing: vec!["10.0.3.7".to_owned()],
-            ..Default::default()
-        };
-        elsewhere.record_address_difference("worker-1", &difference);
-        let mut doubled = Observations::default();
-        doubled.record_digest("a", answer(5, "x"));
-        doubled.record_duplicate_node(&v1::Session::default(), &v1::OtherMachine::default());
-        let mut gateway = Observations::default();
-        gateway.record_digest("a", answer(5, "x"));
-        let mut taken = v1::GatewayTaken {
-            address: "10.0.0.1".to_owned(),
-            ..Default::default()
-        };
-        gateway.record_gateway_conflict("pods", &taken);
-        taken.is_certain = true;
-        gateway.record_gateway_conflict("pods", &taken);
-        for seen in [
-            differ, broken, silent, uncompared, elsewhere, doubled, gateway,
-        ] {
+        let mut unlisted = Observations::default();
+        unlisted.record_digest("a", answer(5, "x"));
+        unlisted.record_findings_failure("refused".to_owned());
+        for seen in [differ, broken, silent, uncompared, unlisted] {
             let report = seen.report();
             assert!(!report.holds && report.findings.len() == 1, "{report:?}");
         }
