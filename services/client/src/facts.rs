@@ -16,13 +16,13 @@ use futures::channel::mpsc;
 use futures::{Stream, StreamExt, stream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, interval_at, sleep};
+use tokio::time::{Instant, interval_at};
 use tonic::Streaming;
 
 use crate::{Client, Error};
 use age::LeaderClock;
 pub use list::{Facts, PolicyReporting};
-use list::{LeftOut, List, Reporting, StreamPosition, report};
+use list::{List, Reporting, StreamPosition, report};
 
 /// The interval between heartbeats. The server requires one at least every 30 s.
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -36,10 +36,6 @@ const REOPEN_AFTER: Duration = Duration::from_millis(200);
 /// The longest pause before reopening the stream. It limits how long it takes to notice that a
 /// problem has been fixed.
 const REOPEN_MAX: Duration = Duration::from_secs(10);
-/// If the leader is too old to support some kinds of objects, we open a stream without them. That
-/// stream is closed after this time. The next stream tries all kinds again, because an upgraded
-/// server may have become the leader.
-const OFFER_ALL_EVERY: Duration = Duration::from_secs(60);
 
 /// Each stream has a 64-bit epoch, and a newer stream has a higher one. This many low bits count
 /// the streams of one reporting program. The bits above them hold that program's fencing token.
@@ -279,12 +275,11 @@ async fn run(
             }
             Err(failure) => Some(failure),
         };
-        let is_leader_old = failure.as_ref().is_some_and(is_unknown_report);
-        list.ended(is_leader_old).warn();
+        list.ended();
         if begun.elapsed() > REOPEN_MAX {
             pause = REOPEN_AFTER;
         }
-        if let Some(failure) = failure.filter(|_| !is_leader_old) {
+        if let Some(failure) = failure {
             let is_over = is_final(&failure);
             standing.send_modify(|standing| {
                 standing.failure = Some(failure);
@@ -305,14 +300,6 @@ async fn run(
 fn is_final(failure: &Error) -> bool {
     let refusal = failure.refusal();
     refusal.is_some_and(|refusal| refusal.field == "begin.cluster")
-}
-
-/// Returns true if the leader is too old to support a kind of object that we sent. Such a server
-/// cannot decode the object, so it sees an empty report and ends the stream.
-fn is_unknown_report(failure: &Error) -> bool {
-    let refusal = failure.refusal();
-    refusal
-        .is_some_and(|refusal| refusal.field == "report" && refusal.message.ends_with("is empty"))
 }
 
 /// Opens a stream to the leader, and sends the full list of facts on it.
@@ -352,11 +339,9 @@ async fn run_stream(
     let period = list.confirmed_at().map_or(HEARTBEAT, |_| AGE_HEARTBEAT);
     let mut heartbeat = interval_at(Instant::now() + period, period);
     let mut clock = LeaderClock::default();
-    let mut offer_all = std::pin::pin!(sleep(OFFER_ALL_EVERY));
     loop {
         tokio::select! {
             () = list.changed() => feed.catch_up(list)?,
-            () = &mut offer_all, if feed.sent.left_out != LeftOut::Nothing => return None,
             _ = heartbeat.tick() => {
                 let heartbeat = list.heartbeat(&clock);
                 // Send any pending changes first. The heartbeat confirms those changes, so it must

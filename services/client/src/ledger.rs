@@ -19,7 +19,7 @@ pub trait LedgerTracker: Send + Sync {
     fn position(&self) -> LedgerPosition;
 
     /// Receives the server's ledger position, before a successful response is returned to the
-    /// caller. `None` if the server is too old to send one.
+    /// caller. `None` if the response has none.
     fn answered(&self, position: Option<LedgerPosition>);
 
     /// Called when a server turns out to belong to an obsolete cluster, which a recovery has

@@ -3,8 +3,6 @@
 //! `RUST_LOG` treats any word that is not a level as a module name. So a filter such as "verbose"
 //! or "warnings" would silence all output. This module reports such a filter as an error.
 
-mod released;
-
 use std::str::FromStr;
 
 use tracing_subscriber::EnvFilter;
@@ -32,8 +30,7 @@ pub(crate) fn read(configured: Option<&str>) -> Result<EnvFilter, FilterError> {
     let filter = configured
         .or(from_environment.as_deref())
         .unwrap_or_default();
-    let clean = clean(filter)?;
-    EnvFilter::try_new(released::translate(&clean)).map_err(|_| FilterError {
+    EnvFilter::try_new(clean(filter)?).map_err(|_| FilterError {
         filter: filter.to_owned(),
         part: filter.to_owned(),
     })

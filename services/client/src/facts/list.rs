@@ -36,22 +36,6 @@ pub(super) struct Reporting {
     pub(super) has_services: bool,
 }
 
-/// The kinds of objects that a stream omits, because the leader is too old to support them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum LeftOut {
-    #[default]
-    Nothing,
-    Services,
-    ServicesAndPolicies,
-}
-
-/// The prefix of the keys under which Services are stored in the list. It makes them sort first.
-///
-/// The kinds of objects that Berth added most recently are sent first. An older server that does
-/// not support them then refuses the list at its very start.
-const SERVICE_KIND: &str = "+";
-const POLICY_KIND: &str = "0";
-
 /// An encoded [`FactsReport`], without its version number.
 pub(super) type EncodedFact = Arc<[u8]>;
 
@@ -73,7 +57,6 @@ struct ListState {
     changes: u64,
     epoch: u64,
     reporting: Reporting,
-    left_out: LeftOut,
 }
 
 /// Records how much of the list one stream has sent, and with which settings.
@@ -83,12 +66,23 @@ pub(super) struct StreamPosition {
     /// The number of the last change that the stream has sent.
     pub(super) changes: u64,
     reporting: Reporting,
-    pub(super) left_out: LeftOut,
 }
 
-/// Identifies a fact by its object's kind and name, joined into one string.
+/// Identifies a fact by its object's kind and name.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key(Box<str>);
+struct Key(Kind, Box<str>);
+
+/// The kinds of objects, in the order in which a stream sends the full list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Service,
+    EndpointSlice,
+    NetworkPolicy,
+    Namespace,
+    Node,
+    Workload,
+    Pod,
+}
 
 // === impl Facts ===
 
@@ -105,7 +99,7 @@ impl Facts {
             // The object is not in the list. If it is a deleted Service or EndpointSlice, skip it.
             // Those that nodes do not handle are reported as deleted on every change, which would
             // cause needless traffic. For other kinds, such as Nodes, a deletion is always sent.
-            None => gone && key.0.starts_with(SERVICE_KIND),
+            None => gone && matches!(key.0, Kind::Service | Kind::EndpointSlice),
         }
     }
 }
@@ -136,30 +130,15 @@ pub(super) fn report(sent: &[u8], version: u64) -> FactsReport {
     FactsReport { version, ..report }
 }
 
-// === impl LeftOut ===
+// === impl Reporting ===
 
-impl LeftOut {
-    pub(super) fn warn(self) {
-        let kinds = match self {
-            Self::Nothing => return,
-            Self::Services => "Services",
-            Self::ServicesAndPolicies => "NetworkPolicies",
-        };
-        tracing::warn!(
-            "the Berth leader's version does not support {kinds}, so they are not reported to it; upgrade the servers"
-        );
-    }
-}
-
-// === impl Told ===
-
-impl StreamPosition {
-    fn has_policies(&self) -> bool {
-        self.reporting.policies.is_complete && self.left_out != LeftOut::ServicesAndPolicies
-    }
-
-    fn has_services(&self) -> bool {
-        self.reporting.has_services && self.left_out == LeftOut::Nothing
+impl Reporting {
+    fn includes(self, kind: Kind) -> bool {
+        match kind {
+            Kind::NetworkPolicy => self.policies.is_complete,
+            Kind::Service | Kind::EndpointSlice => self.has_services,
+            Kind::Namespace | Kind::Node | Kind::Workload | Kind::Pod => true,
+        }
     }
 }
 
@@ -249,20 +228,18 @@ impl List {
             epoch: state.epoch,
             changes: state.changes,
             reporting: state.reporting,
-            left_out: state.left_out,
         };
         let begin = FactsBegin {
             cluster: source.cluster.clone(),
             source: source.source.clone(),
             epoch: state.epoch,
-            reports_network_policies: position.has_policies(),
+            reports_network_policies: state.reporting.policies.is_complete,
             network_policy_mode: state.reporting.policies.mode.into(),
-            reports_services: position.has_services(),
+            reports_services: state.reporting.has_services,
             age_ms: state.confirmed_at.map(|at| at.elapsed().as_millis() as u64),
         };
         let facts = { state.facts.0.iter() }
-            .filter(|(key, _)| position.has_policies() || !key.0.starts_with(POLICY_KIND))
-            .filter(|(key, _)| position.has_services() || !key.0.starts_with(SERVICE_KIND))
+            .filter(|(key, _)| state.reporting.includes(key.0))
             .map(|(_, sent)| Arc::clone(sent))
             .collect();
         (begin, facts, position)
@@ -277,29 +254,15 @@ impl List {
         }
         position.changes = state.changes;
         let mut fresh = std::mem::take(&mut state.unsent);
-        fresh.retain(|fact| match fact {
-            Report::NetworkPolicy(_) => position.has_policies(),
-            Report::Service(_) | Report::EndpointSlice(_) => position.has_services(),
-            _ => true,
-        });
+        fresh.retain(|fact| key(fact).is_none_or(|(key, _)| state.reporting.includes(key.0)));
         Some(fresh)
     }
 
-    /// Records that the stream has ended, and returns the kinds of objects that the next stream
-    /// must omit.
-    ///
-    /// A leader that is too old does not say which kind it lacks. So we first omit the newest kind,
-    /// Services. If that stream fails too, we also omit NetworkPolicies.
-    pub(super) fn ended(&self, is_leader_old: bool) -> LeftOut {
+    /// Records that the stream has ended.
+    pub(super) fn ended(&self) {
         let mut state = self.state();
-        state.left_out = match state.left_out {
-            _ if !is_leader_old => LeftOut::Nothing,
-            LeftOut::Nothing if state.reporting.has_services => LeftOut::Services,
-            _ => LeftOut::ServicesAndPolicies,
-        };
         state.streaming = false;
         state.unsent.clear();
-        state.left_out
     }
 
     fn state(&self) -> MutexGuard<'_, ListState> {
@@ -310,22 +273,28 @@ impl List {
 /// Returns the key of the object that a fact describes, and whether that object was deleted.
 /// Returns `None` for control messages such as heartbeats.
 fn key(fact: &Report) -> Option<(Key, bool)> {
-    let (parts, gone) = match fact {
-        Report::Namespace(fact) => (["1", &fact.name, "", ""], fact.gone),
-        Report::Node(fact) => (["2", &fact.name, "", ""], fact.gone),
-        Report::Workload(fact) => (["3", &fact.namespace, &fact.name, ""], fact.gone),
+    let (kind, names, gone): (Kind, &[&str], bool) = match fact {
+        Report::Namespace(fact) => (Kind::Namespace, &[&fact.name], fact.gone),
+        Report::Node(fact) => (Kind::Node, &[&fact.name], fact.gone),
+        Report::Workload(fact) => (Kind::Workload, &[&fact.namespace, &fact.name], fact.gone),
         // Include the UID in a pod's key, because two pods with the same name can briefly coexist.
-        Report::Pod(fact) => (["4", &fact.namespace, &fact.name, &fact.uid], fact.gone),
-        Report::NetworkPolicy(fact) => ([POLICY_KIND, &fact.namespace, &fact.name, ""], fact.gone),
-        Report::Service(fact) => (
-            [SERVICE_KIND, "service", &fact.namespace, &fact.name],
+        Report::Pod(fact) => (
+            Kind::Pod,
+            &[&fact.namespace, &fact.name, &fact.uid],
             fact.gone,
         ),
+        Report::NetworkPolicy(fact) => (
+            Kind::NetworkPolicy,
+            &[&fact.namespace, &fact.name],
+            fact.gone,
+        ),
+        Report::Service(fact) => (Kind::Service, &[&fact.namespace, &fact.name], fact.gone),
         Report::EndpointSlice(fact) => (
-            [SERVICE_KIND, "slice", &fact.namespace, &fact.name],
+            Kind::EndpointSlice,
+            &[&fact.namespace, &fact.name],
             fact.gone,
         ),
         Report::Begin(_) | Report::Synced(_) | Report::Heartbeat(_) => return None,
     };
-    Some((Key(parts.join("\n").into()), gone))
+    Some((Key(kind, names.join("\n").into()), gone))
 }

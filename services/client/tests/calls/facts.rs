@@ -1,7 +1,6 @@
 //! The facts source against a server that keeps what it is told.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use berth_client::{Client, FactsSource, Options, PolicyReporting};
@@ -10,13 +9,12 @@ use berth_proto::v1::facts_server::{Facts, FactsServer};
 use berth_proto::v1::*;
 use futures::Stream;
 use parking_lot::Mutex;
-use prost::Message;
 use std::pin::Pin;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::{TcpListenerStream, UnboundedReceiverStream};
 use tonic::transport::Server;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{PATIENCE, story, until};
 
@@ -28,21 +26,6 @@ struct Listener {
     /// Streams up to this number are ended by the server.
     ended: watch::Sender<usize>,
     acknowledges: bool,
-    /// It answers a NetworkPolicy as releases without them do.
-    is_old: Arc<AtomicBool>,
-    /// The same for Services and slices.
-    lacks_services: Arc<AtomicBool>,
-}
-
-fn empty_report() -> Status {
-    let refusal = Refusal {
-        code: RefusalCode::Invalid.into(),
-        message: "report: is empty".into(),
-        field: "report".into(),
-        ..Refusal::default()
-    };
-    let details = refusal.encode_to_vec().into();
-    Status::with_details(Code::InvalidArgument, refusal.message, details)
 }
 
 #[tonic::async_trait]
@@ -67,12 +50,6 @@ impl Facts for Listener {
                     report = reports.message() => {
                         let Ok(Some(report)) = report else { return };
                         let version = report.version;
-                        if listener.is_old.load(Ordering::SeqCst) && matches!(report.report, Some(Report::NetworkPolicy(_))) {
-                            return drop(acks.send(Err(empty_report())));
-                        }
-                        if listener.lacks_services.load(Ordering::SeqCst) && matches!(report.report, Some(Report::Service(_) | Report::EndpointSlice(_))) {
-                            return drop(acks.send(Err(empty_report())));
-                        }
                         listener.heard.lock().push((number, report));
                         if listener.acknowledges && acks.send(Ok(FactsAck { version, clock_ms: 0 })).is_err() {
                             return;
@@ -94,8 +71,6 @@ async fn listen(acknowledges: bool) -> (Listener, Client) {
         streams: Arc::default(),
         ended: watch::Sender::new(0),
         acknowledges,
-        is_old: Arc::default(),
-        lacks_services: Arc::default(),
     };
     let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let endpoint = format!("http://{}", socket.local_addr().expect("an address"));
@@ -239,33 +214,6 @@ fn policy(name: &str) -> Report {
     })
 }
 
-/// Promise: a server that does not know NetworkPolicies gets all other facts, and its successor gets the policies too.
-#[test]
-fn an_old_leader_gets_no_policies() {
-    story(async {
-        let (listener, client) = listen(true).await;
-        listener.is_old.store(true, Ordering::SeqCst);
-        let source = FactsSource::new("blue", "test").with_policies(PolicyReporting {
-            is_complete: true,
-            mode: NetworkPolicyMode::Audit,
-        });
-        let session = source.start(client, [pod("web-0", false), policy("deny")]);
-        session.settled(PATIENCE).await.expect("settled");
-        session.report(policy("allow"));
-        session.report(pod("web-1", false));
-        session.settled(PATIENCE).await.expect("settled");
-        listener.is_old.store(false, Ordering::SeqCst);
-        listener.ended.send_replace(2);
-        let is_whole = || words(&listener.heard.lock(), 3).len() >= 6;
-        until("a third stream", is_whole).await;
-        let heard = listener.heard.lock();
-        let without = ["begin blue/test", "web-0", "synced", "web-1"];
-        assert_eq!(words(&heard, 2), without);
-        let with = ["begin Audit", "allow", "deny", "web-0", "web-1", "synced"];
-        assert_eq!(words(&heard, 3), with);
-    });
-}
-
 fn service(name: &str, gone: bool) -> Report {
     Report::Service(ServiceFact {
         namespace: "shop".into(),
@@ -275,38 +223,35 @@ fn service(name: &str, gone: bool) -> Report {
     })
 }
 
-/// Promise: a server gets every kind that it knows, and never takes a list without Services for a cluster without any.
+/// Promise: Services and NetworkPolicies are sent only if the source has all of them, so a server
+/// never takes a part of them for the whole.
 #[test]
-fn an_old_leader_gets_no_services() {
+fn only_complete_kinds_are_sent() {
     story(async {
-        for (lacks_services, is_old, stream, expected) in [
+        for (has_services, is_complete, expected) in [
             (
-                false,
-                false,
-                1,
-                "begin with Services,db,deny,web-0,synced,cache",
+                true,
+                true,
+                "begin with Services,db,deny,web-0,synced,cache,allow",
             ),
-            (true, false, 2, "begin Audit,deny,web-0,synced"),
-            (true, true, 3, "begin blue/test,web-0,synced"),
+            (false, true, "begin Audit,deny,web-0,synced,allow"),
+            (false, false, "begin blue/test,web-0,synced"),
         ] {
             let (listener, client) = listen(true).await;
-            listener
-                .lacks_services
-                .store(lacks_services, Ordering::SeqCst);
-            listener.is_old.store(is_old, Ordering::SeqCst);
             let source = FactsSource::new("blue", "test").with_policies(PolicyReporting {
-                is_complete: true,
+                is_complete,
                 mode: NetworkPolicyMode::Audit,
             });
             let facts = [pod("web-0", false), policy("deny"), service("db", false)];
-            let session = source.with_services(true).start(client, facts);
+            let session = source.with_services(has_services).start(client, facts);
             session.settled(PATIENCE).await.expect("settled");
             session.report(service("headless", true));
             session.report(service("cache", false));
+            session.report(policy("allow"));
             session.report(pod("web-1", false));
             session.settled(PATIENCE).await.expect("settled");
             let heard = listener.heard.lock();
-            assert_eq!(words(&heard, stream).join(","), format!("{expected},web-1"));
+            assert_eq!(words(&heard, 1).join(","), format!("{expected},web-1"));
         }
     });
 }
