@@ -1,32 +1,15 @@
 //! Encodes and decodes Berth's error details (a `Refusal`) in the gRPC header
 //! `grpc-status-details-bin`. There are two encodings. The standard one wraps the `Refusal` in a
-//! `google.rpc.Status`. Clients from earlier releases expect the bare `Refusal` instead.
+//! `google.rpc.Status`. Clients built with tonic get the bare `Refusal`, which the manual tells them
+//! to decode.
 
 use berth_proto::v1::{Refusal, RefusalCode};
 use prost::Message;
+use prost_types::Any;
 use tonic::Status;
+use tonic_types::Status as RpcStatus;
 
 const TYPE_URL: &str = "type.googleapis.com/berth.v1.Refusal";
-
-/// The protobuf message `google.rpc.Status`, gRPC's standard format for error details.
-#[derive(Message)]
-struct RpcStatus {
-    #[prost(int32, tag = "1")]
-    code: i32,
-    #[prost(string, tag = "2")]
-    message: String,
-    #[prost(message, repeated, tag = "3")]
-    details: Vec<Any>,
-}
-
-/// The protobuf message `google.protobuf.Any`, which wraps an encoded message with its type.
-#[derive(Message)]
-struct Any {
-    #[prost(string, tag = "1")]
-    type_url: String,
-    #[prost(bytes = "vec", tag = "2")]
-    value: Vec<u8>,
-}
 
 /// Converts a status to gRPC's standard format for error details. The input's details must be a
 /// bare `Refusal`, which this wraps in a `google.rpc.Status`. A status without details is returned

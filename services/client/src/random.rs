@@ -1,24 +1,17 @@
-//! Random numbers for retry jitter and for unique request IDs. No library is needed, because the
-//! standard library seeds its hashers from the operating system.
+//! Random numbers for retry jitter and for unique request IDs.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
 
 /// Returns a new random request ID of 32 hex digits, which identifies an administrator's change
 /// across retries.
 pub fn request_id() -> String {
-    format!("{:016x}{:016x}", number(), number())
+    uuid::Uuid::new_v4().simple().to_string()
 }
 
 /// Returns a random duration between half of `duration` and all of it, so that many waiting clients
 /// do not retry at the same time.
 pub(crate) fn jittered(duration: Duration) -> Duration {
-    let share = (number() % 1024) as u32;
-    duration / 2 + duration / 2 * share / 1024
-}
-
-fn number() -> u64 {
-    RandomState::new().build_hasher().finish()
+    duration / 2 + (duration / 2).mul_f64(fastrand::f64())
 }
 
 #[cfg(test)]

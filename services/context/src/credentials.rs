@@ -1,15 +1,17 @@
 //! Stores an administrator's certificate, which berthctl uses unless another one is specified.
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use berth_client::TlsFiles;
+use berth_conventions::atomic_file;
 
 use crate::error::Error;
 
 const NAMESPACE: &str = "namespace";
+/// The permissions of a file that only the user can read.
+pub(crate) const PRIVATE_MODE: u32 = 0o600;
 
 /// The folder that holds a user's saved certificate and contexts.
 #[derive(Debug)]
@@ -70,7 +72,8 @@ impl Files {
         let known = self.folder.join(NAMESPACE);
         let pem = self.paths().into_iter().zip(pem);
         for (path, text) in pem.chain([(known, namespace)]) {
-            replace(&path, text).map_err(|source| failed(&path, source))?;
+            atomic_file::write(&path, PRIVATE_MODE, text)
+                .map_err(|source| failed(&path, source))?;
         }
         Ok(())
     }
@@ -78,21 +81,4 @@ impl Files {
     fn paths(&self) -> [PathBuf; 3] {
         ["ca.pem", "cert.pem", "key.pem"].map(|name| self.folder.join(name))
     }
-}
-
-/// Atomically replaces a file with one that only the user can read.
-pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    // Remove any leftover temporary file, because it may have different permissions.
-    if temporary.exists() {
-        fs::remove_file(&temporary)?;
-    }
-    let mut options = fs::OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    fs::rename(temporary, path)
 }

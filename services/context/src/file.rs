@@ -6,9 +6,10 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
+use berth_conventions::atomic_file;
 use serde::{Deserialize, Serialize};
 
-use crate::credentials::{Files, replace};
+use crate::credentials::{Files, PRIVATE_MODE};
 use crate::error::Error;
 
 const FILE: &str = "contexts.toml";
@@ -59,7 +60,7 @@ impl Contexts {
             .mode(0o700)
             .create(folder);
         let text = made.and_then(|()| toml::to_string(self).map_err(std::io::Error::other));
-        text.and_then(|text| replace(&path, &text))
+        text.and_then(|text| atomic_file::write(&path, PRIVATE_MODE, text))
             .map_err(|source| Error::File { path, source })
     }
 

@@ -1,10 +1,16 @@
 //! Reads and writes the W3C Trace Context header "traceparent", which carries a call's trace from
 //! one process to the next.
 
+use std::collections::HashMap;
+
 use opentelemetry::Context;
+use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
+use opentelemetry_sdk::propagation::TraceContextPropagator;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
+
+const HEADER: &str = "traceparent";
 
 /// A span in another process, which becomes the parent of a local span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,50 +29,24 @@ pub struct SpanParent {
 /// upper case, zero IDs, or version ff. If the header has a newer version than 00, only the fields
 /// that we know are read.
 pub fn remote_parent(traceparent: &str) -> Option<SpanParent> {
-    let mut parts = traceparent.trim().split('-');
-    let version = hex::<1>(parts.next()?)?[0];
-    let trace_id = hex::<16>(parts.next()?)?;
-    let span_id = hex::<8>(parts.next()?)?;
-    let flags = hex::<1>(parts.next()?)?[0];
-    let known = version != 0xff && (version != 0 || parts.next().is_none());
-    let valid = trace_id != [0; 16] && span_id != [0; 8];
-    (known && valid).then_some(SpanParent {
-        trace_id,
-        span_id,
-        sampled: flags & 1 == 1,
+    let headers = HashMap::from([(HEADER.to_owned(), traceparent.to_owned())]);
+    let context = TraceContextPropagator::new().extract_with_context(&Context::new(), &headers);
+    let remote = context.span().span_context().clone();
+    // The library pads an ID that is too short, but such a header must be ignored.
+    let ids = format!("-{}-{}-", remote.trace_id(), remote.span_id());
+    (remote.is_valid() && traceparent.contains(&ids)).then(|| SpanParent {
+        trace_id: remote.trace_id().to_bytes(),
+        span_id: remote.span_id().to_bytes(),
+        sampled: remote.is_sampled(),
     })
 }
 
 /// Returns the `traceparent` header to send with a call from the current span, or `None` if there
 /// is no such span.
 pub fn traceparent_of_current_span() -> Option<String> {
-    let span = current()?;
-    Some(format!(
-        "00-{}-{}-{:02x}",
-        span.trace_id(),
-        span.span_id(),
-        span.trace_flags().to_u8() & 1
-    ))
-}
-
-fn current() -> Option<SpanContext> {
-    let context = Span::current().context();
-    let span = context.span().span_context().clone();
-    span.is_valid().then_some(span)
-}
-
-/// Decodes lower-case hexadecimal text of exactly `N` bytes.
-fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let digits = text.as_bytes();
-    let lower = |digit: &u8| matches!(digit, b'0'..=b'9' | b'a'..=b'f');
-    if digits.len() != 2 * N || !digits.iter().all(lower) {
-        return None;
-    }
-    let mut bytes = [0; N];
-    for (at, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
-    }
-    Some(bytes)
+    let mut headers = HashMap::<String, String>::new();
+    TraceContextPropagator::new().inject_context(&Span::current().context(), &mut headers);
+    headers.remove(HEADER)
 }
 
 // === impl SpanParent ===

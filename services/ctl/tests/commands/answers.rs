@@ -74,15 +74,15 @@ fn direct_writers(folder: &Path) -> Vec<String> {
     found
 }
 
-/// Promise: no command bypasses the escaping in `berth_conventions::output`. The two exceptions are
-/// the control: the progress line escapes its own text, and `enrich` copies the user's log.
+/// Promise: no command bypasses the escaping in `berth_conventions::output`. The one exception is
+/// the control: `enrich` copies the user's log.
 #[test]
 fn commands_print_only_through_the_escaping() {
     let mut writers = direct_writers(Path::new("."));
     writers.sort();
     assert_eq!(
         writers,
-        ["./common/src/output/progress.rs", "./enrich/src/lib.rs"],
+        ["./enrich/src/lib.rs"],
         "print with `print` or `note` of berth_conventions::output"
     );
 }
