@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::bufread::MultiGzDecoder;
 use jiff::Timestamp;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -42,8 +43,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// names the format and explains how to convert it.
 #[rustfmt::skip]
 const OTHER_FORMATS: &[(&[u8], &str)] = &[
-    (b"\xff\xfe", "UTF-16; pipe it through `iconv -f UTF-16 -t UTF-8`"),
-    (b"\xfe\xff", "UTF-16; pipe it through `iconv -f UTF-16 -t UTF-8`"),
     (b"PAR1\x15", "Parquet; export it as CSV"),
     (b"PK\x03\x04", "a ZIP archive or a workbook; unpack it, or save it as CSV"),
     (b"\x28\xb5\x2f\xfd", "compressed; pipe it through zstdcat"),
@@ -135,7 +134,14 @@ fn open(path: Option<&Path>) -> io::Result<impl BufRead> {
         .find(|(magic, _)| start.starts_with(magic))
     {
         Some((_, what)) => Err(io::Error::other(format!("it is {what}"))),
-        None => Ok(source),
+        None => {
+            // Convert UTF-16 to UTF-8. All other bytes pass unchanged, including UTF-8's byte order
+            // mark, which a spreadsheet program needs to open the output correctly.
+            let text = DecodeReaderBytesBuilder::new()
+                .utf8_passthru(true)
+                .build(source);
+            Ok(BufReader::with_capacity(READ_BYTES, text))
+        }
     }
 }
 
@@ -195,4 +201,32 @@ pub fn take_chunk(
     chunk.bytes = pending[..taken].to_vec();
     pending.drain(..taken);
     Ok(chunk)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    fn opened(bytes: &[u8]) -> Vec<u8> {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, bytes).expect("written");
+        let mut read = Vec::new();
+        let mut log = super::open(Some(file.path())).expect("a log");
+        log.read_to_end(&mut read).expect("read");
+        read
+    }
+
+    /// Promise: UTF-16 with a byte order mark is read as UTF-8. Control: other bytes stay.
+    #[test]
+    fn only_utf16_is_converted() {
+        let line = "1769868131 10.0.3.7 Köln\r\n";
+        let marked = format!("\u{feff}{line}");
+        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let saved = Vec::from_iter(marked.encode_utf16().flat_map(bytes));
+            assert_eq!(opened(&saved), line.as_bytes());
+        }
+        for other in [marked.as_bytes(), b"K\xf6ln \xff\x00", b"a", b""] {
+            assert_eq!(opened(other), other);
+        }
+    }
 }

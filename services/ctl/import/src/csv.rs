@@ -93,8 +93,8 @@ pub struct Csv {
     /// The Kubernetes cluster for claims whose CSV row names no cluster
     #[arg(long, value_name = "NAME", default_value = "default")]
     cluster: String,
-    /// The encoding of files that are not Unicode, such as gbk or windows-1251 [default:
-    /// windows-1252]
+    /// The encoding of all CSV files without a byte order mark, such as windows-1252 or gbk
+    /// [default: utf-8]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
     /// The reason for the change, up to 256 bytes; recorded in the history [default: "berthctl by"

@@ -145,8 +145,6 @@ impl Collected {
         for reader in readers.into_values() {
             unused.extend(self.close(file, reader));
         }
-        self.notes
-            .extend(sheet.note().map(|note| format!("{file} {note}")));
         self.note_left_out(file, unused, &other_types);
         Ok(())
     }

@@ -143,7 +143,7 @@ impl Csv {
         {
             return Err(Error::with_remedy(
                 format!("--column names the header {header:?}, which no file has"),
-                "write --column 'HEADER=FIELD', with the header as the file spells it; a file that is not UTF-8 also needs --encoding",
+                "write --column 'HEADER=FIELD', with the header as the file spells it",
             ));
         }
         if !self.within.is_empty() && all.is_empty() {

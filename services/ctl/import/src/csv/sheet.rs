@@ -77,12 +77,11 @@ impl<R: Read> Sheet<R> {
         // too.
         let best = headers.min_by_key(|(known, _, place)| (usize::MAX - known, *place));
         let found = infoblox.or(best.map(|(_, separator, place)| (separator, place)));
-        let (separator, place) = found.ok_or_else(|| text.with_encoding_hint(no_header(&heads)))?;
+        let (separator, place) = found.ok_or_else(|| no_header(&heads))?;
         let head = heads
             .into_iter()
             .filter(|(candidate, _)| *candidate == separator);
-        let mut head = head.flat_map(|(_, rows)| rows).skip(place);
-        text.check_header(&head.next().unwrap_or_default())?;
+        let sample = head.flat_map(|(_, rows)| rows).skip(place + 1).collect();
         let mut sheet = Self {
             reader: reader(text, separator),
             number: 0,
@@ -91,7 +90,7 @@ impl<R: Read> Sheet<R> {
             is_infoblox: infoblox.is_some(),
             is_ragged: false,
             titles: Titles::default(),
-            sample: head.collect(),
+            sample,
             mentions: Vec::new(),
         };
         let mut is_in_table = false;
@@ -171,13 +170,6 @@ impl<R: Read> Sheet<R> {
             count += 1;
         }
         count
-    }
-
-    /// Returns a note for the user if the file's encoding had to be guessed.
-    pub fn note(&self) -> Option<&'static str> {
-        self.reader.get_ref().is_guessed.then_some(
-            "is not UTF-8, and was read as Windows-1252; if characters look wrong, set --encoding",
-        )
     }
 
     fn record(&mut self) -> Result<Option<Record>, Unreadable> {

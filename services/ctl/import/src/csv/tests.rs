@@ -7,7 +7,7 @@ mod workbooks;
 
 use std::io::Read;
 
-use encoding_rs::Encoding;
+use encoding_rs::{Encoding, UTF_16LE, WINDOWS_1252};
 
 use super::collected::{Collected, Prepared};
 use super::columns::Mapping;
@@ -47,24 +47,38 @@ fn reading_stops_at_the_limit() {
     }
 }
 
-/// Promise: a character or a line end may lie across two pieces, and the first letter beyond ASCII
-/// may come late.
+/// Promise: a character or a line end may lie across two pieces.
 #[test]
 fn pieces_join() {
-    for (end, before) in [
-        ("ö\r\n".as_bytes(), 1),
-        (b"\xf6\r\n", 1),
-        (b"\xf6\r\n", 2),
-        (b"\xf6\r\n", 0),
-    ] {
-        let file = [&vec![b'x'; PIECE_BYTES - before][..], end, b"last"].concat();
-        let mut text = super::text::Text::open(&file[..], None).expect("readable");
+    for before in 0..4 {
+        let file = "x".repeat(PIECE_BYTES - before) + "ö\r\nlast";
+        let mut text = super::text::Text::open(file.as_bytes(), None).expect("readable");
         let mut rest = String::new();
         text.read_exact(&mut vec![0; PIECE_BYTES - before])
             .expect("readable");
         text.row_bytes = 0;
         text.read_to_string(&mut rest).expect("readable");
         assert_eq!(rest, "ö\nlast\n");
+    }
+}
+
+/// Promise: a file that is not text is refused with its line and `--encoding`, also if that line
+/// comes late. Control: with its encoding, the file is read.
+#[test]
+fn an_encoding_is_never_guessed() {
+    let comments = format!("#{}\r\n", "x".repeat(PIECE_BYTES / 2)).repeat(3);
+    let western = |filler: &str| [b"ip,owner\r\n", filler.as_bytes(), b"10.0.3.9,K\xf6ln"].concat();
+    let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    for (file, line, encoding, owner) in [
+        (western(""), 2, WINDOWS_1252, "Köln"),
+        (western(&comments), 5, WINDOWS_1252, "Köln"),
+        (utf16("ip,owner\n10.0.3.9,Bonn"), 1, UTF_16LE, "Bonn"),
+    ] {
+        let why = collect(&file[..], None, &[]).err().expect("not UTF-8");
+        assert_eq!(why.what, format!("is not UTF-8 text in line {line}"));
+        assert!(why.remedy.contains("--encoding"), "{}", why.remedy);
+        let all = collect(&file[..], Some(encoding), &[]).expect("readable");
+        assert_eq!(all.finish(&[], false).request.reservations[0].owner, owner);
     }
 }
 
@@ -87,7 +101,7 @@ fn saved_forms_give_the_same_rows() {
     let forms: [Vec<u8>; 7] = [
         clean.replace('ö', "o\u{308}").into(),
         format!("\u{feff}{}", clean.replace('\n', "\r\n")).into(),
-        b"sep=;\rAddresses;;\r;;\rIP Address;Owner *;Description\r10.0.3.9/24;K\xf6ln;a, b\r;;\r"
+        "sep=;\rAddresses;;\r;;\rIP Address;Owner *;Description\r10.0.3.9/24;Köln;a, b\r;;\r"
             .into(),
         "Notes\tIP\tTenant\n\"a,\nb\"\t 10.0.3.9 \tKöln\n# done\n".into(),
         "|range|owner|comment\n|10.0.3.9|Köln|a, b\n|range|owner|comment".into(),

@@ -26,7 +26,7 @@ pub struct Report {
     pub applied: bool,
     /// The ledger revision to which this result refers.
     pub revision: u64,
-    /// Notes on how the files were read, such as ignored columns or a guessed encoding.
+    /// Notes on how the files were read, such as ignored columns.
     pub notes: Vec<String>,
     /// The subnets that the import creates, with the pods that will use each.
     pub new_subnets: Vec<NewSubnet>,

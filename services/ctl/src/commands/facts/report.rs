@@ -190,7 +190,7 @@ impl Input {
         };
         let text = text.map_err(Error::Input)?;
         self.line += 1;
-        // Remove the byte order mark that some editors put at the start of a file.
+        // If the input joins several files, each may begin with a byte order mark.
         let text = text.trim_start_matches('\u{feff}').trim();
         if text.is_empty() {
             return Ok(None);

@@ -96,6 +96,12 @@ impl Dialect {
         self.encode(&String::from_iter(rows.iter().map(line)))
     }
 
+    /// Returns the value that `--encoding` needs for this dialect.
+    fn option(&self) -> Option<&'static Encoding> {
+        let is_marked = self.has_bom && self.encoding != "windows-1252";
+        Encoding::for_label(self.encoding.as_bytes()).filter(|_| !is_marked)
+    }
+
     fn encode(&self, text: &str) -> Vec<u8> {
         let marked = "\u{feff}".repeat(self.has_bom.into()) + text;
         match self.encoding {
@@ -124,7 +130,7 @@ proptest! {
     #[test]
     fn fuzz_csv_rows(bytes in mutated(select(FILES).prop_map(Vec::from), TOKENS), dialect in dialects()) {
         check(&bytes, None);
-        check(&dialect.encode(&String::from_utf8_lossy(&bytes)), None);
+        check(&dialect.encode(&String::from_utf8_lossy(&bytes)), dialect.option());
     }
 
     /// Promise: subnets, reservations and claims are read as they were written, in every dialect.
@@ -138,12 +144,13 @@ proptest! {
     ) {
         let cidr = format!("{}/16", Ipv4Addr::from(u32::from(network) << 16));
         let (written, address) = (address.to_string(), address.to_canonical().to_string());
-        let request = read(dialect.write(&[
+        let file = dialect.write(&[
             ["cidr", "address", "pod", "description"],
             [&cidr, "", "", &text],
             ["", &written, "", &text],
             ["", &written, &pod, &text],
-        ])).request;
+        ]);
+        let request = collect(&file[..], dialect.option(), &[]).unwrap().finish(&[], false).request;
         let (subnet, reservation, claim) = (&request.subnets[0], &request.reservations[0], &request.claims[0]);
         prop_assert_eq!(&subnet.settings.as_ref().unwrap().ipv4_cidr, &cidr);
         prop_assert_eq!([&reservation.range, &claim.addresses.concat()], [&address; 2]);
