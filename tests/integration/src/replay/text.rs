@@ -16,7 +16,7 @@ pub(super) fn allocation(text: &str) -> Option<Allocation> {
     })
 }
 
-/// "10.0.3.7, never, held", "10.0.3.7, never, bound on worker-1"
+/// "10.0.3.7, keep, held", "10.0.3.7, keep, bound on worker-1"
 pub(super) fn claim(text: &str) -> Option<Claim> {
     let mut parts = text.split(", ");
     let addresses = parts.next()?.split(' ').map(str::to_owned).collect();

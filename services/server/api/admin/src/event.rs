@@ -14,7 +14,7 @@ use berth_domain::row::{
     AddressState, Allocation, Change, Claim, ClaimState, Eni, Reservation, Stray, UNKNOWN_NODES,
 };
 use berth_proto::v1;
-use berthd_allocator::release_policy;
+use berthd_allocator::request::policy_annotation_value;
 use berthd_replica::codec::hex;
 use berthd_replica::history::reservation_change;
 use settings::Settings;
@@ -555,7 +555,7 @@ impl Writer<'_> {
         let mut changes = self.group.changes.iter();
         let name = changes.find_map(|change| match change {
             Change::Claim { id, before, after } if *id == claim => {
-                Some(either(before, after)?.name.to_string())
+                Some(rows::claim_name(&either(before, after)?.name))
             }
             _ => None,
         });
@@ -619,7 +619,7 @@ impl Writer<'_> {
             .map(ToString::to_string)
             .collect::<Vec<_>>()
             .join(" ");
-        let policy = release_policy::text(row.policy);
+        let policy = policy_annotation_value(row.policy);
         let policy = match &row.description {
             Some(description) => format!("{policy}, \"{description}\""),
             None => policy,

@@ -6,7 +6,7 @@ use berth_domain::row::{
     NodePool, PodNetworking, PortBlock, Quota, Recovery, Reporter, ReporterKind, Revocation,
     Session, VSwitch,
 };
-use berthd_allocator::release_policy;
+use berthd_allocator::request::policy_annotation_value;
 
 pub(super) fn node(row: &Node) -> String {
     let Node {
@@ -112,8 +112,15 @@ pub(super) fn pod_networking(row: &PodNetworking) -> String {
     parts.join(", ")
 }
 
+/// Returns a claim's name as users type it. The cluster `default` is left out, because it looks
+/// like a namespace.
+pub(super) fn claim_name(name: &berth_domain::id::ClaimName) -> String {
+    let name = name.to_string();
+    name.strip_prefix("default/").unwrap_or(&name).to_owned()
+}
+
 /// Describes a claim template, such as "3 static address slots for Deployment/web, overflow policy
-/// wait, release policy never".
+/// wait, release policy keep".
 pub(super) fn claim_template(row: &ClaimTemplate) -> String {
     let list: Vec<_> = row.ranges.iter().map(ToString::to_string).collect();
     let within = if list.is_empty() { "" } else { ", within " };
@@ -123,7 +130,7 @@ pub(super) fn claim_template(row: &ClaimTemplate) -> String {
         row.slots,
         row.selection(),
         row.overflow.name(),
-        release_policy::text(row.policy)
+        policy_annotation_value(row.policy)
     )
 }
 
@@ -279,10 +286,10 @@ pub(super) fn earmark(row: &berth_domain::row::Earmark) -> String {
     let awaited = row
         .awaited_by
         .iter()
-        .map(|name| format!("awaited by claim {name}"));
+        .map(|name| format!("awaited by claim {}", claim_name(name)));
     let former = row
         .former
         .iter()
-        .map(|former| format!("remembered for claim {}", former.name));
+        .map(|former| format!("remembered for claim {}", claim_name(&former.name)));
     Vec::from_iter(awaited.chain(former)).join(", ")
 }

@@ -182,7 +182,7 @@ pub(super) fn pod_networking(row: &PodNetworking, names: &Names) -> Settings {
     if let AllocationType::Fixed(policy) = spec.allocation {
         settings.single(
             "release policy",
-            berthd_allocator::release_policy::text(policy),
+            berthd_allocator::request::policy_annotation_value(policy),
         );
     }
     settings

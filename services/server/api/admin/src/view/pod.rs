@@ -130,9 +130,7 @@ fn describe_claim(ledger: &Ledger, claim: &Claim) -> String {
                 .map(|node| node.name.to_string())
                 .unwrap_or_else(|| "a removed node".into());
             match describe_wait(ledger, claim) {
-                Some(awaited) => format!(
-                    "The pod's static address is in use on {node}. A replacement pod would wait for {awaited}."
-                ),
+                Some(_) => format!("The pod's static address is in use on {node}."),
                 None => format!(
                     "The pod's static address is assigned on {node}, but that node's session has ended, so a replacement pod gets the address at once."
                 ),
