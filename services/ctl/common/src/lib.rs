@@ -17,3 +17,5 @@ pub mod options;
 pub mod output;
 pub mod session;
 pub mod time;
+mod variant;
+pub use variant::variant;

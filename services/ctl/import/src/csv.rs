@@ -111,15 +111,16 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label_no_replacement(name.as_bytes()).ok_or_else(unknown)
 }
 
-/// If the server rejected the import as too large, replaces the server's advice with a hint to use
-/// `--within`.
+/// If the server rejected the import as too large, adds a hint to use `--within`.
 ///
 /// berthctl has already checked the size of the request. But the server limits the size of the Raft
 /// log entry, which can be larger than the request.
 fn with_filter_hint(error: berth_client::Error) -> Error {
     let refusal = error.refusal().filter(|refusal| refusal.field == "rows");
-    match refusal.and_then(|refusal| refusal.message.split_once("; split ")) {
-        Some((cause, _)) => Error::with_remedy(cause.trim_start_matches("rows: "), SPLIT),
+    match refusal {
+        Some(refusal) => {
+            Error::with_remedy(&refusal.message, "or import only a part with --within")
+        }
         None => error.into(),
     }
 }

@@ -125,8 +125,8 @@ impl History {
         let mut holders = self.holders.clone().into_filter()?;
         let chosen = subject::request(&mut holders, self.eni.clone());
         let only = match &chosen.subject {
-            Some(Subject::Address(address)) => Some(("address", address.clone())),
-            Some(Subject::Claim(claim)) => Some(("claim", claim.clone())),
+            Some(Subject::Address(address)) => Some((v1::RowKind::Address, address.clone())),
+            Some(Subject::Claim(claim)) => Some((v1::RowKind::Claim, claim.clone())),
             _ => None,
         };
         // Hide internal bookkeeping events by default. Show them for a single address, claim or

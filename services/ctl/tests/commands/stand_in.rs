@@ -160,7 +160,7 @@ impl FakeAdmin for StandIn {
         Ok(Response::new(ExplainPodResponse {
             findings: vec![
                 format!("vSwitch {quoted} does not exist."),
-                "The address is in use. A replacement pod would wait for the old pod's DEL.".into(),
+                "The address is in use.".into(),
             ],
             outside: vec![format!("Hosts see {quoted}.")],
             allocations: vec![Allocation::default()],

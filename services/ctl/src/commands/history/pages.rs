@@ -22,7 +22,7 @@ pub(super) struct Pages<'a> {
     pub period: Period,
     /// The kind and name of the single address or claim that the query is about, if any. See
     /// [`Events::only`].
-    pub only: Option<(&'static str, String)>,
+    pub only: Option<(v1::RowKind, String)>,
     /// True if internal bookkeeping should be hidden in the output. See [`Events::is_brief`].
     pub is_brief: bool,
 }

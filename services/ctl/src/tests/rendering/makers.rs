@@ -554,7 +554,7 @@ pub fn holder_nowhere_then() -> impl Document {
 
 pub fn explanation() -> impl Document {
     let findings = [
-        "db-0 is static: claim default/shop/db-0 has 10.0.3.7.",
+        "db-0 is static: claim shop/db-0 has 10.0.3.7.",
         "It waits for the old sandbox on worker-2.",
     ];
     let response = v1::ExplainPodResponse {

@@ -1,9 +1,11 @@
 //! Displays history events. Each event lists the changes that one command made to the ledger.
 
-use berth_proto::v1;
+mod kinds;
+
+use berth_proto::v1::{self, HoldingKind, RowKind};
 use serde::Serialize;
 
-use super::{holding, moment, wording};
+use super::{holding, moment};
 use crate::output::listing::Rows;
 use crate::output::{Document, table};
 use crate::time::{Moment, zone};
@@ -37,9 +39,6 @@ const HEADER: &[&str] = &[
 ];
 /// The number of leading columns of `HEADER` that the default table shows.
 const TABLE_COLUMNS: usize = 8;
-/// The `cause` of the synthetic events that [`initial_holder_event`] creates. Such an event shows
-/// who already held an address when the queried period began.
-const INITIAL_HOLDER_CAUSE: &str = "standing";
 /// The maximum width of a change on a single line, chosen to fit a common terminal. A longer change
 /// is split across several lines.
 const LINE_CHARACTERS: usize = 100;
@@ -73,7 +72,7 @@ pub struct Events {
     /// The kind and key of the single object that the user asked about. If set, a table shows only
     /// the changes to that object.
     #[serde(skip)]
-    pub only: Option<(&'static str, String)>,
+    pub only: Option<(RowKind, String)>,
     /// True if a table should omit the changes that are only internal bookkeeping.
     #[serde(skip)]
     pub is_brief: bool,
@@ -88,19 +87,26 @@ impl Events {
     /// Returns the changes of `event` that should be displayed. If `only` or `is_brief` would hide
     /// every change of the event, returns all its changes instead.
     fn shown<'a>(&self, event: &'a v1::EventGroup) -> Vec<&'a v1::RowChange> {
-        let has_address = event.changes.iter().any(|change| change.kind == "address");
-        let wanted = |change: &&v1::RowChange| match (&self.only, change.kind.as_str()) {
-            (Some((kind, key)), _) => change.kind == *kind && change.key == *key,
-            (None, "tombstone" | "request") => !self.is_brief,
+        let has_address = event
+            .changes
+            .iter()
+            .any(|change| change.kind() == RowKind::Address);
+        let wanted = |change: &&v1::RowChange| match (&self.only, change.kind()) {
+            (Some((kind, key)), _) => change.kind() == *kind && change.key == *key,
             // In brief output, hide the allocation's change if the event also changes an address.
             // The address change already names the pod and the node.
-            (None, "allocation") => !(self.is_brief && has_address),
-            (None, _) => true,
+            (None, RowKind::Allocation) => !(self.is_brief && has_address),
+            (None, _) => !(self.is_brief && kinds::is_bookkeeping(change)),
         };
         let mut shown: Vec<&v1::RowChange> = event.changes.iter().filter(wanted).collect();
         // An event can be in an address's history because it changes only the address's claim.
         if shown.is_empty() && self.only.is_some() {
-            shown.extend(event.changes.iter().filter(|change| change.kind == "claim"));
+            shown.extend(
+                event
+                    .changes
+                    .iter()
+                    .filter(|change| change.kind() == RowKind::Claim),
+            );
         }
         if shown.is_empty() {
             return event.changes.iter().collect();
@@ -112,7 +118,7 @@ impl Events {
     /// address at the start of the period. The second has the real events.
     fn split(&self) -> (&[v1::EventGroup], &[v1::EventGroup]) {
         let groups = &self.answer.groups;
-        groups.split_at(groups.partition_point(|group| group.cause == INITIAL_HOLDER_CAUSE))
+        groups.split_at(groups.partition_point(kinds::is_initial_holder))
     }
 
     /// Returns true if there is nothing to show: no event occurred in the period, and nobody held
@@ -176,9 +182,8 @@ impl Document for Events {
     }
 
     fn reword(&self, cells: &mut [String]) {
-        if let [_, _, _, kind, key, before, after, ..] = cells {
-            [*key, *before, *after] =
-                wording::change_parts(kind, [key.as_str(), before.as_str(), after.as_str()]);
+        if let [_, _, _, kind, key, ..] = cells {
+            *key = kinds::shown_key(kind, key);
         }
     }
 
@@ -204,8 +209,10 @@ impl Document for Events {
         let indent = " ".repeat(widths[0] + COLUMN_GAP);
         for initial in standing {
             let line = |row: &v1::RowChange| {
-                let [key, _, after] = wording::change(row);
-                format!("{indent}{} {key}: {after}, {}", row.kind, initial.reason)
+                let v1::RowChange {
+                    kind, key, after, ..
+                } = row;
+                format!("{indent}{kind} {key}: {after}, {}", initial.reason)
             };
             lines.extend(initial.changes.iter().map(line));
         }
@@ -287,11 +294,11 @@ impl Document for Followed {
 /// The event cannot be mistaken for a real one, because no real event has its revision (0), its
 /// cause or its kind of change.
 pub fn initial_holder_event(record: &v1::Holding, start: Moment) -> v1::EventGroup {
-    let holder = holding::holder(record);
-    let after = match record.kind.as_str() {
-        "pod" => format!("bound {holder} on {}", record.node),
-        "reservation" => format!("reserved for {holder}"),
-        kind => format!("held for {kind} {holder}"),
+    let holder = holding::short_holder(record);
+    let after = match record.kind() {
+        HoldingKind::Pod => format!("bound {holder} on {}", record.node),
+        HoldingKind::Reservation => format!("reserved for {holder}"),
+        _ => format!("held for {} {holder}", record.kind),
     };
     let row = v1::RowChange {
         kind: "holding".into(),
@@ -311,7 +318,7 @@ pub fn initial_holder_event(record: &v1::Holding, start: Moment) -> v1::EventGro
     };
     v1::EventGroup {
         wall_time_ms: start.0,
-        cause: INITIAL_HOLDER_CAUSE.into(),
+        cause: kinds::INITIAL_HOLDER_CAUSE.into(),
         reason: format!("since {}", holding::beginning(record)),
         changes: vec![row],
         ..Default::default()
@@ -321,7 +328,7 @@ pub fn initial_holder_event(record: &v1::Holding, start: Moment) -> v1::EventGro
 /// If `event` is the summary of an import, returns its counts, such as "3 subnets, 40
 /// reservations".
 fn import_counts(event: &v1::EventGroup) -> Option<&str> {
-    let summary = event.changes.first().filter(|_| event.cause == "import")?;
+    let summary = event.changes.first().filter(|_| kinds::is_import(event))?;
     Some(&summary.after)
 }
 
@@ -335,7 +342,7 @@ fn clipped(line: String) -> String {
 /// Returns the cells of an event's first line: its revision, its time, and what was done by whom
 /// and why.
 fn first_line(event: &v1::EventGroup) -> [String; 3] {
-    if event.cause == INITIAL_HOLDER_CAUSE {
+    if kinds::is_initial_holder(event) {
         let what = "already there at the start of the period";
         return ["-".into(), moment(event.wall_time_ms), what.into()];
     }
@@ -353,9 +360,9 @@ fn first_line(event: &v1::EventGroup) -> [String; 3] {
 /// Formats one change as the changed object with its old and new values. Uses a single line if it
 /// fits.
 fn change_lines(change: &v1::RowChange, indent: usize) -> Vec<String> {
-    let [key, before, after] = wording::change(change);
+    let key = kinds::shown_key(&change.kind, &change.key);
     let row = format!("{:indent$}{} {}:", "", change.kind, shortened(&key));
-    let became = match (before.as_str(), after.as_str()) {
+    let became = match (change.before.as_str(), change.after.as_str()) {
         ("", "") => return vec![row],
         ("", after) => vec![format!("now {after}")],
         (before, "") => vec![format!("removed, was {before}")],

@@ -22,21 +22,9 @@ pub struct Explanation {
 // === impl Explanation ===
 
 impl Explanation {
-    /// Returns the findings as a list. If the pod runs and no other pod waits for its address, the
-    /// line `failover` describes a replacement, so the finding's sentence about that is left out.
     fn findings(&self) -> String {
-        let answer = &self.answer;
-        let is_running = !answer.allocations.is_empty() && answer.waits_for.is_none();
-        let claim = answer.claim.as_ref();
-        let repeated = claim
-            .filter(|claim| is_running && claim.failover.is_some())
-            .map(|claim| format!(" A replacement pod would wait for {}.", claim.awaits))
-            .unwrap_or_default();
-        let line = |finding: &String| {
-            let finding = finding.strip_suffix(&repeated).unwrap_or(finding);
-            format!("* {}", wording::sentence(finding))
-        };
-        Vec::from_iter(answer.findings.iter().map(line)).join("\n")
+        let findings = self.answer.findings.iter();
+        Vec::from_iter(findings.map(|finding| format!("* {finding}"))).join("\n")
     }
 
     /// Returns the fields of the allocations and the claim that the findings do not mention.
@@ -49,16 +37,23 @@ impl Explanation {
                 .map(|row| row.vswitch.as_str()),
         );
         vswitches.dedup();
-        let is_unbound = claim.state != "bound";
-        let if_unbound = |text: String| if is_unbound { text } else { String::new() };
+        let is_bound = claim.state() == v1::ClaimState::Bound;
+        // If the pod runs and no other pod waits for its address, the line `failover` already
+        // describes what a replacement pod waits for.
+        let is_running = !self.answer.allocations.is_empty() && self.answer.waits_for.is_none();
+        let is_described = is_bound && is_running && claim.failover.is_some();
+        let unless = |is_hidden, text: String| if is_hidden { String::new() } else { text };
         table::fields(&[
             ("vSwitch", vswitches.join(", ")),
             ("claim", wording::claim_name(&claim.name)),
-            ("addresses", if_unbound(claim.addresses.join(", "))),
+            ("addresses", unless(is_bound, claim.addresses.join(", "))),
             ("description", claim.description.clone()),
             ("policy", wording::policy(&claim.policy)),
             ("address lost to", claim.lost_to.clone()),
-            ("next pod waits for", if_unbound(claim.awaits.clone())),
+            (
+                "next pod waits for",
+                unless(is_described, claim.awaits.clone()),
+            ),
             ("wait ends in", claim::awaits_in(&claim)),
             ("failover", claim.failover.unwrap_or_default().explanation),
         ])
