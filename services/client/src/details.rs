@@ -1,7 +1,7 @@
 //! Encodes and decodes Berth's error details (a `Refusal`) in the gRPC header
 //! `grpc-status-details-bin`. There are two encodings. The standard one wraps the `Refusal` in a
-//! `google.rpc.Status`. Clients built with tonic get the bare `Refusal`, which the manual tells them
-//! to decode.
+//! `google.rpc.Status`. A client whose user agent begins with `berth/` or `tonic/` gets the bare
+//! `Refusal`, because the manual promises that to programs built with tonic.
 
 use berth_proto::v1::{Refusal, RefusalCode};
 use prost::Message;

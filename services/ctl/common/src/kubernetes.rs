@@ -3,3 +3,4 @@
 
 pub mod json;
 pub mod kubectl;
+pub mod states;

@@ -274,7 +274,9 @@ impl HolderCache {
         let is_used = holders
             .clone()
             .any(|holder| holder.uses_address() && holder.likely.overlaps(period));
-        let is_lost = self.gap(period).is_some_and(|gap| gap.cause == "recovery");
+        let is_lost = self
+            .gap(period)
+            .is_some_and(|gap| gap.cause() == v1::HistoryGapCause::Recovery);
         let candidate = |holder| Candidate {
             holder,
             is_certain: !is_lost && holder.likely.overlaps(period),
@@ -329,7 +331,7 @@ impl HolderCache {
     /// missing from it. So that gap is only returned if all of `period` lies within it.
     pub fn gap(&self, period: Period) -> Option<&v1::HistoryGap> {
         self.gaps.iter().find(|gap| {
-            let from_ms = if gap.cause == "creation" {
+            let from_ms = if gap.cause() == v1::HistoryGapCause::Creation {
                 period.until_ms
             } else {
                 period.from_ms
@@ -358,7 +360,7 @@ impl Lookup {
 }
 
 fn is_in_doubt(gap: &v1::HistoryGap, period: Period) -> bool {
-    gap.cause == "clock"
+    gap.cause() == v1::HistoryGapCause::Clock
         && gap.from_wall_ms <= period.until_ms
         && period.from_ms <= gap.until_wall_ms
 }

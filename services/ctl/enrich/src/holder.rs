@@ -1,7 +1,7 @@
 //! A compact record of who held an address during a period. It keeps only the details that are
 //! written into the enriched log.
 
-use berth_proto::v1;
+use berth_proto::v1::{self, HoldingKind};
 
 use super::stamp::Period;
 
@@ -77,34 +77,38 @@ impl Holder {
         self.details.len()
     }
 
+    fn kind(&self) -> HoldingKind {
+        self.details.split('\t').next().unwrap_or_default().into()
+    }
+
     pub fn is_pod(&self) -> bool {
-        self.details.starts_with("pod\t")
+        self.kind() == HoldingKind::Pod
     }
 
     pub fn is_node(&self) -> bool {
-        self.details.starts_with("node\t")
+        self.kind() == HoldingKind::Node
     }
 
     pub fn is_egress_claim(&self) -> bool {
-        self.details.starts_with("claim\t") && self.details().into_iter().any(v1::is_egress_claim)
+        self.kind() == HoldingKind::Claim && self.details().into_iter().any(v1::is_egress_claim)
     }
 
     /// Returns true if this holder actually uses the address. A claim or a reservation only
     /// prevents others from getting it.
     pub fn uses_address(&self) -> bool {
-        !self.details.starts_with("claim\t") && !self.details.starts_with("reservation\t")
+        !matches!(self.kind(), HoldingKind::Claim | HoldingKind::Reservation)
     }
 
     /// Returns the holder's name for the enriched log, such as `shop/web-0` or `node:worker-1`.
     /// Spaces and other characters that could break a log's format are replaced with underscores.
     pub fn name(&self) -> String {
         let [kind, cluster, namespace, pod, _, _, node, claim, owner] = self.details();
-        let parts: &[&str] = match kind {
-            "pod" if pod.is_empty() => &["container-on:", node],
-            "pod" if matches!(cluster, "" | "default") => &[namespace, "/", pod],
-            "pod" => &[cluster, "/", namespace, "/", pod],
-            "node" => &["node:", node],
-            "claim" => &["claim:", claim.strip_prefix("default/").unwrap_or(claim)],
+        let parts: &[&str] = match self.kind() {
+            HoldingKind::Pod if pod.is_empty() => &["container-on:", node],
+            HoldingKind::Pod if matches!(cluster, "" | "default") => &[namespace, "/", pod],
+            HoldingKind::Pod => &[cluster, "/", namespace, "/", pod],
+            HoldingKind::Node => &["node:", node],
+            HoldingKind::Claim => &["claim:", claim.strip_prefix("default/").unwrap_or(claim)],
             _ if owner.is_empty() => &[kind],
             _ => &[kind, ":", owner],
         };

@@ -77,7 +77,9 @@ impl Summary {
             return None;
         }
         match outcome {
-            Outcome::NoHolder if gap.is_some_and(|gap| gap.cause != "clock") => {
+            Outcome::NoHolder
+                if gap.is_some_and(|gap| gap.cause() != v1::HistoryGapCause::Clock) =>
+            {
                 self.outside_history += 1
             }
             Outcome::NoHolder => self.without_holder += 1,
@@ -120,7 +122,7 @@ impl Summary {
             );
         }
         let gap = gap.filter(|gap| self.noted_gaps.insert(gap.from_wall_ms))?;
-        if gap.cause == "clock" {
+        if gap.cause() == v1::HistoryGapCause::Clock {
             return Some(with_local_times(&gap.message));
         }
         Some(format!(

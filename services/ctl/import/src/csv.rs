@@ -24,7 +24,7 @@ mod workbook;
 use std::path::PathBuf;
 
 use berth_address::{AddressRange, parse};
-use berth_proto::v1;
+use berth_proto::v1::{self, RowAction};
 use clap::Args;
 use encoding_rs::Encoding;
 use prost::Message;
@@ -137,7 +137,7 @@ impl Csv {
             reason: Change { reason, request_id }.reason_or_default(),
             // If a row was already refused locally, send the other rows as a dry run, so that a
             // single run reports all errors.
-            dry_run: self.dry_run || all.rows.iter().any(|row| row.action == "refuse"),
+            dry_run: self.dry_run || all.rows.iter().any(|row| row.action == RowAction::Refuse),
             default_zone: self.zone,
             default_owner: self.owner.unwrap_or_default(),
             ..all.request
@@ -162,11 +162,11 @@ impl Csv {
             .await
             .map_err(with_filter_hint)?;
         for result in response.results {
-            if result.action == "create" {
+            if result.action() == RowAction::Create {
                 all.notes.extend(all.notes_if_new.remove(&result.row));
             }
             if let Some(row) = all.rows.get_mut(result.row as usize) {
-                row.decide(&result.action, result.cause);
+                row.decide(result.action(), result.cause);
             }
         }
         Ok(Box::new(Report {

@@ -200,7 +200,9 @@ impl Importer<'_> {
         let is_this_container =
             |key: &str| key.split('/').any(|part| part == attachment.container_id);
         Ok(changes.any(|row| {
-            row.kind == "allocation" && row.after.is_empty() && is_this_container(&row.key)
+            row.kind() == v1::RowKind::Allocation
+                && row.after.is_empty()
+                && is_this_container(&row.key)
         }))
     }
 

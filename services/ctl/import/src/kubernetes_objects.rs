@@ -11,6 +11,8 @@ use serde::de::DeserializeOwned;
 
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::kubectl::Kubectl;
+use berthctl_common::kubernetes::states::PodPhase;
+use berthctl_common::variant;
 
 /// The number of objects to request per page from the Kubernetes API.
 const PAGE_SIZE: u32 = 2_500;
@@ -122,7 +124,7 @@ pub fn list<T: DeserializeOwned>(kubectl: &Kubectl, path: &str) -> Result<Option
 pub fn pods(kubectl: &Kubectl) -> Result<Vec<Pod>, Error> {
     let mut pods: Vec<Pod> = list(kubectl, "/api/v1/pods")?.unwrap_or_default();
     pods.retain(|pod| {
-        let is_finished = matches!(pod.status.phase.as_str(), "Succeeded" | "Failed");
+        let is_finished = variant(&pod.status.phase).is_some_and(PodPhase::is_finished);
         !is_finished && !pod.spec.host_network && !pod.spec.node_name.is_empty()
     });
     Ok(pods)

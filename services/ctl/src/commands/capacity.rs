@@ -86,12 +86,12 @@ pub enum Mode {
 impl Mode {
     /// Returns the mode's name in the API.
     pub fn to_wire(self) -> String {
-        let name = match self {
-            Self::Shared => "shared",
-            Self::Trunk => "shared+trunk",
-            Self::Exclusive => "exclusive",
+        let mode = match self {
+            Self::Shared => v1::EniMode::Shared,
+            Self::Trunk => v1::EniMode::SharedTrunk,
+            Self::Exclusive => v1::EniMode::Exclusive,
         };
-        name.to_owned()
+        mode.into()
     }
 }
 

@@ -14,9 +14,11 @@ use crate::kubernetes::port_forward;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::{items, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
+use berthctl_common::kubernetes::states::ConditionType;
 use berthctl_common::output::Document;
 use berthctl_common::output::view::login::LoggedIn;
 use berthctl_common::time;
+use berthctl_common::variant;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -170,7 +172,8 @@ async fn wait_for_certificate(
             return Ok(String::from_utf8_lossy(&certificate).into_owned());
         }
         let conditions = items(&request["status"]["conditions"]);
-        let mut against = conditions.filter(|condition| condition["type"] != "Approved");
+        let mut against = conditions
+            .filter(|condition| variant(text(&condition["type"])) != Some(ConditionType::Approved));
         if let Some(condition) = against.next() {
             return Err(Error::NothingFound {
                 what: format!(

@@ -69,7 +69,7 @@ async fn overview(
         voters: members
             .members
             .iter()
-            .filter(|member| member.role == "voter")
+            .filter(|member| member.role() == v1::MemberRole::Voter)
             .count(),
         version: cluster.version.clone(),
         cluster_version: cluster.cluster_version,

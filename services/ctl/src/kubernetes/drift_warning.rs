@@ -11,25 +11,51 @@ use berthctl_common::connection::Connection;
 use berthctl_common::kubernetes::json::items;
 use berthctl_common::kubernetes::kubectl::Kubectl;
 
+/// The kinds of Berth's Kubernetes objects.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    VSwitch,
+    BgpPeer,
+    NodePool,
+    PodNetworking,
+    IpClaim,
+    IpClaimTemplate,
+    IpQuota,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::VSwitch => "VSwitch",
+            Self::BgpPeer => "BGPPeer",
+            Self::NodePool => "NodePool",
+            Self::PodNetworking => "PodNetworking",
+            Self::IpClaim => "IPClaim",
+            Self::IpClaimTemplate => "IPClaimTemplate",
+            Self::IpQuota => "IPQuota",
+        }
+    }
+}
+
 /// Pairs each command that changes a setting with the kind of Kubernetes object that may declare
 /// that setting.
-const CHANGES: &[(&str, &str)] = &[
-    ("vswitch set", "VSwitch"),
-    ("vswitch delete", "VSwitch"),
-    ("bgp set", "BGPPeer"),
-    ("bgp delete", "BGPPeer"),
-    ("pool set", "NodePool"),
-    ("pool delete", "NodePool"),
-    ("policy set", "PodNetworking"),
-    ("policy delete", "PodNetworking"),
-    ("claim set", "IPClaim"),
-    ("claim extend", "IPClaim"),
-    ("claim transfer", "IPClaim"),
-    ("claim delete", "IPClaim"),
-    ("claim template set", "IPClaimTemplate"),
-    ("claim template delete", "IPClaimTemplate"),
-    ("quota set", "IPQuota"),
-    ("quota delete", "IPQuota"),
+const CHANGES: &[(&str, Kind)] = &[
+    ("vswitch set", Kind::VSwitch),
+    ("vswitch delete", Kind::VSwitch),
+    ("bgp set", Kind::BgpPeer),
+    ("bgp delete", Kind::BgpPeer),
+    ("pool set", Kind::NodePool),
+    ("pool delete", Kind::NodePool),
+    ("policy set", Kind::PodNetworking),
+    ("policy delete", Kind::PodNetworking),
+    ("claim set", Kind::IpClaim),
+    ("claim extend", Kind::IpClaim),
+    ("claim transfer", Kind::IpClaim),
+    ("claim delete", Kind::IpClaim),
+    ("claim template set", Kind::IpClaimTemplate),
+    ("claim template delete", Kind::IpClaimTemplate),
+    ("quota set", Kind::IpQuota),
+    ("quota delete", Kind::IpQuota),
 ];
 
 /// Pairs each option of `vswitch set` with the corresponding field of the VSwitch object. The
@@ -55,7 +81,7 @@ const VSWITCH_FIELDS: &[(&str, &str)] = &[
 /// A berthctl command that changes a setting which a Kubernetes object may declare.
 struct Change<'a> {
     command: String,
-    kind: &'static str,
+    kind: Kind,
     options: &'a ArgMatches,
 }
 
@@ -69,13 +95,13 @@ pub fn warn(matches: &ArgMatches, connection: &Connection) {
     let Some(change) = Change::from_matches(matches).filter(|_| by_kubernetes) else {
         return;
     };
-    let kind = format!("{}.berth.io", change.kind.to_lowercase());
+    let kind = format!("{}.berth.io", change.kind.name().to_lowercase());
     let list = ["get", &kind, "--all-namespaces", "--request-timeout=5s"];
     let warning = match Kubectl::new(None).json(&list) {
         Ok(list) => items(&list["items"]).find_map(|object| change.warning(object)),
         Err(error) => Some(format!(
             "cannot check whether a Kubernetes {} object manages this setting ({}); if one does, berth-operator will undo the change",
-            change.kind,
+            change.kind.name(),
             error.to_full_message()
         )),
     };
@@ -93,7 +119,7 @@ impl<'a> Change<'a> {
             options = inner;
         }
         let command = words.join(" ");
-        let (_, kind) = CHANGES.iter().find(|(known, _)| *known == command)?;
+        let &(_, kind) = CHANGES.iter().find(|(known, _)| *known == command)?;
         let change = Self {
             command,
             kind,
@@ -113,7 +139,7 @@ impl<'a> Change<'a> {
     /// Returns the warning if the operator will undo the change because of `object`, and `None`
     /// otherwise.
     fn warning(&self, object: &Value) -> Option<String> {
-        let kind = self.kind;
+        let kind = self.kind.name();
         let metadata = &object["metadata"];
         let paused = metadata["annotations"][PAUSED].as_str();
         if paused.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false"))
@@ -141,7 +167,7 @@ impl<'a> Change<'a> {
             "edit"
         };
         let is_charts = metadata["labels"]["app.kubernetes.io/managed-by"] == "berth-operator";
-        let instead = if kind == "VSwitch" && is_charts {
+        let instead = if self.kind == Kind::VSwitch && is_charts {
             format!(
                 "If it comes from the Helm value `subnets`, change the entry {name} there and run `helm upgrade`; otherwise run \
                  `kubectl {verb} {target}`"
@@ -171,15 +197,17 @@ impl<'a> Change<'a> {
             text(&spec["key"]).as_str(),
             text(&spec["interface"]).as_str(),
         ) {
-            ("IPClaim", ..) if spec["egress"].is_object() => format!("{namespace}/egress={name}"),
-            ("IPClaim", "", "" | "eth0") => format!("{namespace}/{pod}"),
-            ("IPClaim", "", interface) => format!("{namespace}/{pod}@{interface}"),
-            ("IPClaim", key, _) => format!("{namespace}/key={key}"),
-            ("IPClaimTemplate", ..) => format!("{namespace}/{name}"),
-            ("IPQuota", ..) => namespace,
+            (Kind::IpClaim, ..) if spec["egress"].is_object() => {
+                format!("{namespace}/egress={name}")
+            }
+            (Kind::IpClaim, "", "" | "eth0") => format!("{namespace}/{pod}"),
+            (Kind::IpClaim, "", interface) => format!("{namespace}/{pod}@{interface}"),
+            (Kind::IpClaim, key, _) => format!("{namespace}/key={key}"),
+            (Kind::IpClaimTemplate, ..) => format!("{namespace}/{name}"),
+            (Kind::IpQuota, ..) => namespace,
             _ => name.clone(),
         };
-        let option = if self.kind == "IPQuota" {
+        let option = if self.kind == Kind::IpQuota {
             "namespace"
         } else {
             "name"

@@ -2,6 +2,9 @@
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 
+use berthctl_common::kubernetes::states::{ConditionStatus, ConditionType};
+use berthctl_common::variant;
+
 /// kubectl's selector for the servers' pods, their StatefulSet and their PersistentVolumeClaims.
 pub const SERVERS: &str =
     "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
@@ -14,17 +17,21 @@ pub fn namespace(pod: &Pod) -> &str {
     pod.metadata.namespace.as_deref().unwrap_or_default()
 }
 
-fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
+fn condition(pod: &Pod, kind: ConditionType) -> Option<&PodCondition> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    conditions.iter().find(|condition| condition.type_ == kind)
+    conditions
+        .iter()
+        .find(|condition| variant(&condition.type_) == Some(kind))
 }
 
 pub fn is_ready(pod: &Pod) -> bool {
-    condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+    condition(pod, ConditionType::Ready)
+        .is_some_and(|ready| variant(&ready.status) == Some(ConditionStatus::True))
 }
 
 pub fn is_unschedulable(pod: &Pod) -> bool {
-    condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled.status == "False")
+    condition(pod, ConditionType::PodScheduled)
+        .is_some_and(|scheduled| variant(&scheduled.status) == Some(ConditionStatus::False))
 }
 
 /// Returns the status of the container that runs `berthd`. A webhook may have added others.
@@ -37,7 +44,8 @@ pub fn berthd_status(pod: &Pod) -> Option<&ContainerStatus> {
 pub fn obstacle(pod: &Pod) -> String {
     let waiting = berthd_status(pod).and_then(|status| status.state.as_ref()?.waiting.as_ref());
     let messages = [
-        condition(pod, "PodScheduled").and_then(|scheduled| scheduled.message.as_deref()),
+        condition(pod, ConditionType::PodScheduled)
+            .and_then(|scheduled| scheduled.message.as_deref()),
         pod.status
             .as_ref()
             .and_then(|status| status.message.as_deref()),

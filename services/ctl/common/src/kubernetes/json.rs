@@ -5,6 +5,9 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
+use super::states::PodPhase;
+use crate::variant;
+
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -21,9 +24,6 @@ pub fn name(object: &Value) -> &str {
     text(&object["metadata"]["name"])
 }
 
-/// Returns the status of the object's condition `kind`: "True", "False" or "Unknown". Returns an
-/// empty string if there is no such condition.
-pub fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
-    let found = items(&object["status"]["conditions"]).find(|condition| condition["type"] == kind);
-    found.map_or("", |condition| text(&condition["status"]))
+pub fn pod_phase(pod: &Value) -> Option<PodPhase> {
+    variant(text(&pod["status"]["phase"]))
 }

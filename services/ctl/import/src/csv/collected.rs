@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Read;
 use std::rc::Rc;
 
-use berth_proto::v1;
+use berth_proto::v1::{self, RowAction};
 
 use super::columns::{self, Column, Mapping};
 use super::differences::{self, ImpliedValues};
@@ -19,7 +19,7 @@ use super::text::Unreadable;
 use super::unread::UnreadColumn;
 use super::within::Within;
 use super::{free, prefixes};
-use crate::report::csv::Row;
+use crate::report::csv::{ObjectKind, Row};
 use merge::merge;
 
 /// The maximum size of an import request that the servers accept.
@@ -201,7 +201,11 @@ impl Collected {
         let mut what = format!(
             "has too many rows for one import: it comes to {size}, and row {number} exceeds the limit of {limit}"
         );
-        if let Some((row, _)) = self.rows.iter().find(|(row, _)| row.action == "refuse") {
+        if let Some((row, _)) = self
+            .rows
+            .iter()
+            .find(|(row, _)| row.action == RowAction::Refuse)
+        {
             what += &format!(" ({} row {} is refused: {})", row.file, row.row, row.cause);
         }
         Err(Unreadable::new(what, SPLIT))
@@ -236,8 +240,9 @@ impl Collected {
             row: number,
             kind,
             name,
-            action: "unchecked".into(),
+            action: RowAction::Unchecked,
             cause: String::new(),
+            is_free: false,
         };
         match entries {
             Ok(entries) if entries.is_empty() => self.rows_outside += 1,
@@ -245,8 +250,8 @@ impl Collected {
                 .into_iter()
                 .for_each(|entry| self.add_entry(row(entry.label()), entry)),
             Err(cause) => {
-                let mut row = row(("", String::new()));
-                row.decide("refuse", cause);
+                let mut row = row((ObjectKind::Unknown, String::new()));
+                row.decide(RowAction::Refuse, cause);
                 self.push(row, None);
             }
         }
@@ -254,7 +259,7 @@ impl Collected {
 
     fn add_entry(&mut self, mut row: Row, entry: Entry) {
         if let Entry::Skipped { cause, .. } = &entry {
-            row.decide("skip", cause.clone());
+            row.decide(RowAction::Skip, cause.clone());
             return self.push(row, Some(entry));
         }
         if let Entry::Implied(settings, _) = &entry {
@@ -283,14 +288,14 @@ impl Collected {
                 return;
             }
             row.decide(
-                "skip",
+                RowAction::Skip,
                 format!(
                     "it shares its address with {first_row}, and is merged into that reservation"
                 ),
             );
         } else {
             row.decide(
-                "refuse",
+                RowAction::Refuse,
                 format!(
                     "duplicate of {first_row}, with different values; remove one of the two rows"
                 ),
@@ -364,7 +369,11 @@ fn read_row(
     let is_subnet = matches!(entries.as_deref(), Ok([Entry::Subnet { .. }]));
     if !is_subnet && sheet.take_title(cells, entries.is_ok())? {
         let cause = "it is a title, which names the subnet of the rows below it";
-        return Ok(Ok(vec![skipped("", String::new(), cause.into())]));
+        return Ok(Ok(vec![skipped(
+            ObjectKind::Unknown,
+            String::new(),
+            cause.into(),
+        )]));
     }
     Ok(entries)
 }

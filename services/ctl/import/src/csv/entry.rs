@@ -23,6 +23,7 @@ use super::sheet::is_address;
 use super::titles::Titles;
 use super::unread::{Sightings, UnreadColumn};
 use super::values::is_blank;
+use crate::report::csv::ObjectKind;
 use cells::Cells;
 use claim::claim;
 use implied::Origin;
@@ -48,7 +49,7 @@ pub(super) enum Entry {
         note_if_new: Option<String>,
     },
     Skipped {
-        kind: &'static str,
+        kind: ObjectKind,
         name: String,
         cause: String,
         /// The subnet's CIDRs if the skipped row describes a subnet, and otherwise empty.
@@ -201,7 +202,7 @@ impl Reader {
         }
         let entries = if action == "D" {
             vec![skipped(
-                "",
+                ObjectKind::Unknown,
                 String::new(),
                 "it is marked for deletion, and an import deletes nothing".into(),
             )]
@@ -212,12 +213,16 @@ impl Reader {
             .is_some_and(|text| normalized_header(text) == "dhcp")
         {
             let cause = "its address comes from DHCP; reserve that server's range";
-            vec![skipped("reservation", String::new(), cause.into())]
+            vec![skipped(
+                ObjectKind::Reservation,
+                String::new(),
+                cause.into(),
+            )]
         } else if cells.has(Column::Address) {
             reservations(&mut cells)?
         } else if self.source == Source::Infoblox(Object::DnsRecord) {
             vec![skipped(
-                "reservation",
+                ObjectKind::Reservation,
                 String::new(),
                 "the record lists no address itself".into(),
             )]
@@ -269,7 +274,7 @@ fn split_list(text: &str) -> Vec<String> {
     items.map(str::to_owned).collect()
 }
 
-pub(super) fn skipped(kind: &'static str, name: String, cause: String) -> Entry {
+pub(super) fn skipped(kind: ObjectKind, name: String, cause: String) -> Entry {
     Entry::Skipped {
         kind,
         name,
@@ -281,14 +286,15 @@ pub(super) fn skipped(kind: &'static str, name: String, cause: String) -> Entry 
 
 impl Entry {
     /// Returns the entry's kind and name, as shown in the import report.
-    pub fn label(&self) -> (&'static str, String) {
+    pub fn label(&self) -> (ObjectKind, String) {
         match self {
-            Self::Subnet { .. } | Self::Implied(..) => {
-                ("subnet", self.settings().map(label).unwrap_or_default())
-            }
-            Self::Reservation(inner) => ("reservation", inner.request.range.clone()),
-            Self::Claim { request, .. } => ("claim", request.name.clone()),
-            Self::Skipped { kind, name, .. } => (kind, name.clone()),
+            Self::Subnet { .. } | Self::Implied(..) => (
+                ObjectKind::Subnet,
+                self.settings().map(label).unwrap_or_default(),
+            ),
+            Self::Reservation(inner) => (ObjectKind::Reservation, inner.request.range.clone()),
+            Self::Claim { request, .. } => (ObjectKind::Claim, request.name.clone()),
+            Self::Skipped { kind, name, .. } => (*kind, name.clone()),
         }
     }
 

@@ -6,12 +6,15 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use berth_address::{AddressRange, parse};
-use berth_proto::v1;
+use berth_proto::v1::{self, RowAction};
 
 use super::entry::{Entry, skipped};
 use super::mentions::listing;
 use super::prefixes::{Rows, existing_spans, spans};
-use crate::report::csv::FREE_ROW;
+use crate::report::csv::ObjectKind;
+
+/// The reason that is shown for a skipped row which contains only a free address.
+const FREE_ROW: &str = "it has nothing but an address, which stays free";
 
 /// The number of addresses that a sheet may omit and still count as listing a whole subnet. This
 /// allows for the network, gateway and broadcast addresses.
@@ -71,8 +74,13 @@ pub(super) fn skip(
         let (free, reserved): (Vec<_>, Vec<_>) = table.bare.into_iter().partition(is_free);
         for (place, range) in &free {
             let (row, entry) = &mut rows[*place];
-            row.decide("skip", FREE_ROW.into());
-            *entry = Some(skipped("reservation", range.to_string(), FREE_ROW.into()));
+            row.decide(RowAction::Skip, FREE_ROW.into());
+            row.is_free = true;
+            *entry = Some(skipped(
+                ObjectKind::Reservation,
+                range.to_string(),
+                FREE_ROW.into(),
+            ));
         }
         if !free.is_empty() {
             notes.push(format!(

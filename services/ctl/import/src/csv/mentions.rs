@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use berth_address::{AddressRange, merge, parse, without};
-use berth_proto::v1;
+use berth_proto::v1::{self, RowAction};
 
 use super::entry::Entry;
 use super::prefixes::{Rows, existing_spans, span, spans};
+use crate::report::csv::ObjectKind;
 use berthctl_common::addresses;
 
 /// The maximum number of addresses that are collected from the cells. It is more than the number of
@@ -169,7 +170,7 @@ pub(super) fn is_whole_subnet(range: AddressRange, subnet: AddressRange) -> bool
 }
 
 pub(super) fn has_refusal(rows: &Rows) -> bool {
-    rows.iter().any(|(row, _)| row.action == "refuse")
+    rows.iter().any(|(row, _)| row.action == RowAction::Refuse)
 }
 
 fn new_subnets(rows: &Rows) -> impl Iterator<Item = AddressRange> {
@@ -196,9 +197,9 @@ fn sorted(subnets: impl Iterator<Item = AddressRange>) -> Vec<AddressRange> {
 /// Returns the ranges of the reservation rows that were skipped. They need no warning, because the
 /// report already lists them.
 fn skipped(rows: &Rows) -> impl Iterator<Item = AddressRange> {
-    let skipped = rows
-        .iter()
-        .filter(|(row, _)| row.kind == "reservation" && row.action != "unchecked");
+    let skipped = rows.iter().filter(|(row, _)| {
+        row.kind == ObjectKind::Reservation && row.action != RowAction::Unchecked
+    });
     skipped.filter_map(|(row, _)| span(&row.name))
 }
 

@@ -7,11 +7,11 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use berth_address::{AddressRange, merge, parse};
-use berth_proto::v1;
+use berth_proto::v1::{self, RowAction};
 
 use super::entry::implied::Origin;
 use super::entry::{Entry, Reservation};
-use crate::report::csv::Row;
+use crate::report::csv::{ObjectKind, Row};
 use scope::{Scope, scopes};
 
 pub(super) type Rows = Vec<(Row, Option<Entry>)>;
@@ -171,9 +171,9 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
             let cause = format!(
                 "it is a parent of {child}, and only the innermost prefixes become subnets"
             );
-            row.decide("skip", cause.clone());
+            row.decide(RowAction::Skip, cause.clone());
             *entry = Some(Entry::Skipped {
-                kind: "subnet",
+                kind: ObjectKind::Subnet,
                 name: row.name.clone(),
                 cause,
                 prefixes,
@@ -279,7 +279,7 @@ fn reserve_withheld(rows: &mut Rows, existing: &Prefixes) {
                     name,
                     ..row.clone()
                 };
-                row.decide("unchecked", String::new());
+                row.decide(RowAction::Unchecked, String::new());
                 rows.push((row, Some(reservation)));
             }
         }
@@ -316,7 +316,7 @@ fn skip_outside(rows: &mut Rows, existing: &Prefixes) {
                     }
                     _ => continue,
                 };
-                row.decide("skip", cause.into());
+                row.decide(RowAction::Skip, cause.into());
                 *entry = None;
             }
             Some(Entry::Skipped { prefixes, .. }) => {

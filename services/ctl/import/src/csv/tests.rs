@@ -7,6 +7,7 @@ mod workbooks;
 
 use std::io::Read;
 
+use berth_proto::v1::RowAction;
 use encoding_rs::{Encoding, UTF_16LE, WINDOWS_1252};
 
 use super::collected::{Collected, Prepared};
@@ -128,7 +129,10 @@ fn causes_name_their_rows() {
     let all = read(
         "Plan\n\nip,comment,until,pod\n10.0.3.1,\"two\nlines\",31.03.2031\n\n10.0.3.256\n10.0.3.2,,01/02/2031\n10.0.3.1,other\n10.0.3.4,,,db-0\n10.0.3.5,a,,,b\n",
     );
-    let refused = all.rows.iter().filter(|row| row.action == "refuse");
+    let refused = all
+        .rows
+        .iter()
+        .filter(|row| row.action == RowAction::Refuse);
     let causes = [
         (6, "not an IP address"),
         (7, "is ambiguous"),
@@ -170,7 +174,7 @@ fn netbox_prefixes_and_ranges() {
         (&*subnet.tags["site"], &*subnet.tags["k8s"]),
         ("Frankfurt am Main", "true")
     );
-    assert_eq!(all.rows[0].action, "skip");
+    assert_eq!(all.rows[0].action, RowAction::Skip);
     assert_eq!(
         all.notes,
         [

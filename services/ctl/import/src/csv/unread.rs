@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
 use berth_address::{AddressRange, merge, parse};
+use berth_proto::v1::RowAction;
 
 use super::columns::{Column, Heading};
 use super::entry::Entry;
 use super::mentions::{self, Available, MENTIONS_MAX, is_whole_subnet, listing};
 use super::prefixes::Rows;
-use crate::report::csv::Row;
+use crate::report::csv::{ObjectKind, Row};
 
 /// If only the values suggest that two columns form a range, it may have at most this many
 /// addresses.
@@ -252,9 +253,10 @@ impl UnreadColumn {
         let row = Row {
             file: file.to_owned(),
             row: number,
-            kind: "",
+            kind: ObjectKind::Unknown,
+            is_free: false,
             name: String::new(),
-            action: "refuse".into(),
+            action: RowAction::Refuse,
             cause: format!(
                 "the column \"{}\" is not imported, so pods could get {}{more}; {}",
                 self.heading,

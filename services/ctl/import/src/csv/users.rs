@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_proto::v1;
+use berth_proto::v1::{self, RowAction};
 
 use crate::report::csv::{NewSubnet, Row};
 
@@ -23,7 +23,7 @@ pub(super) fn new_subnets(
     let new = |subnet: &v1::ImportSubnetRequest| {
         let row = rows
             .get(subnet.row as usize)
-            .filter(|row| row.action == "create")?;
+            .filter(|row| row.action == RowAction::Create)?;
         let settings = subnet.settings.as_ref()?;
         let zone = if settings.zone.is_empty() {
             &request.default_zone

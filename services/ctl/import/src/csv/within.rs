@@ -4,6 +4,7 @@
 use berth_address::{AddressRange, merge, parse, without};
 
 use super::entry::Entry;
+use crate::report::csv::ObjectKind;
 
 /// The address ranges given with `--within`. If there are none, everything is imported.
 #[derive(Default)]
@@ -62,7 +63,7 @@ impl Within {
         match entry {
             Entry::Implied(..) if is_cut => None,
             Entry::Subnet { .. } if is_cut => Some(Entry::Skipped {
-                kind: "subnet",
+                kind: ObjectKind::Subnet,
                 name: entry.label().1,
                 cause: "--within has only a part of it".into(),
                 prefixes: ranges,

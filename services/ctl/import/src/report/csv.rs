@@ -1,7 +1,10 @@
 //! Displays the result of a spreadsheet import: what happened to each row, or would happen in a dry
 //! run.
 
-use serde::Serialize;
+use std::fmt;
+
+use berth_proto::v1::RowAction;
+use serde::{Serialize, Serializer};
 
 use berthctl_common::output::listing::Rows;
 use berthctl_common::output::table;
@@ -12,10 +15,6 @@ use berthctl_common::output::{Document, Format};
 const NAMED_MAX: usize = 50;
 /// The maximum length of the reason why a row is refused or skipped.
 const CAUSE_BYTES_MAX: usize = 1_000;
-
-/// The reason that is shown for a skipped row which contains only a free address. The text output
-/// does not list these rows individually, because a note summarizes them.
-pub const FREE_ROW: &str = "it has nothing but an address, which stays free";
 
 /// The result of `berthctl import csv`.
 #[derive(Debug, Serialize)]
@@ -60,36 +59,70 @@ pub struct Row {
     pub file: String,
     /// The row's number, as a spreadsheet program would show it.
     pub row: usize,
-    /// What the row describes: "subnet", "reservation" or "claim". Empty if the row could not be
-    /// parsed.
-    pub kind: &'static str,
+    #[serde(serialize_with = "as_text")]
+    pub kind: ObjectKind,
     /// The name, CIDR or address range of the object that the row describes.
     pub name: String,
-    /// What the import does with the row: "create", "change", "keep", "skip", "refuse" or
-    /// "unchecked".
-    pub action: String,
+    /// What the import does with the row.
+    #[serde(serialize_with = "as_text")]
+    pub action: RowAction,
     /// The reason why the row was refused or skipped.
     pub cause: String,
+    /// True if the row has nothing but a free address. The text output does not list such rows,
+    /// because a note summarizes them.
+    #[serde(skip)]
+    pub is_free: bool,
+}
+
+/// The kind of object that a row describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObjectKind {
+    Subnet,
+    Reservation,
+    Claim,
+    /// The row could not be parsed.
+    Unknown,
+}
+
+impl fmt::Display for ObjectKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(match self {
+            Self::Subnet => "subnet",
+            Self::Reservation => "reservation",
+            Self::Claim => "claim",
+            Self::Unknown => "",
+        })
+    }
+}
+
+fn as_text<S: Serializer>(value: &impl fmt::Display, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(value)
 }
 
 impl Row {
     /// Sets the row's action and the reason for it. The reason may quote a cell of any length, so
     /// it is truncated.
-    pub fn decide(&mut self, action: &str, mut cause: String) {
+    pub fn decide(&mut self, action: RowAction, mut cause: String) {
         cause.truncate(cause.floor_char_boundary(CAUSE_BYTES_MAX));
-        self.action = action.into();
+        self.action = action;
+        self.is_free = false;
         self.cause = cause;
     }
 }
 
 impl Report {
-    fn rows_with_action(&self, action: &str) -> impl Iterator<Item = &Row> {
+    fn rows_with_action(&self, action: RowAction) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(move |row| row.action == action)
     }
 
     fn counts(&self) -> String {
-        let actions = ["create", "change", "keep", "skip"];
-        let line = |kind: &str| {
+        let actions = [
+            RowAction::Create,
+            RowAction::Change,
+            RowAction::Keep,
+            RowAction::Skip,
+        ];
+        let line = |kind: ObjectKind| {
             let counts = actions.map(|action| {
                 self.rows_with_action(action)
                     .filter(|row| row.kind == kind)
@@ -99,7 +132,15 @@ impl Report {
             [format!("{kind}s")].into_iter().chain(counts).collect()
         };
         let header = ["KIND", "NEW", "CHANGED", "UNCHANGED", "SKIPPED"];
-        table::columns(&header, ["subnet", "reservation", "claim"].map(line))
+        table::columns(
+            &header,
+            [
+                ObjectKind::Subnet,
+                ObjectKind::Reservation,
+                ObjectKind::Claim,
+            ]
+            .map(line),
+        )
     }
 
     /// Formats the table of new subnets and the pods that will use them, with the used subnets
@@ -140,7 +181,7 @@ impl Report {
         text
     }
 
-    fn causes(&self, action: &str, word: &str) -> Vec<String> {
+    fn causes(&self, action: RowAction, word: &str) -> Vec<String> {
         let line = |row: &Row| {
             let name = if row.name.is_empty() {
                 String::new()
@@ -149,10 +190,7 @@ impl Report {
             };
             format!("{} row {}{name} {word}: {}", row.file, row.row, row.cause)
         };
-        let rows = || {
-            self.rows_with_action(action)
-                .filter(|row| row.cause != FREE_ROW)
-        };
+        let rows = || self.rows_with_action(action).filter(|row| !row.is_free);
         let mut lines: Vec<String> = rows().take(NAMED_MAX).map(line).collect();
         let more = rows().count() - lines.len();
         lines.extend((more > 0).then(|| format!("and {more} more; -o wide shows every row")));
@@ -160,15 +198,15 @@ impl Report {
     }
 
     fn conclusion(&self) -> String {
-        let unchecked = match self.rows_with_action("unchecked").count() {
+        let unchecked = match self.rows_with_action(RowAction::Unchecked).count() {
             0 => String::new(),
             count => format!(", and {count} more were not checked"),
         };
         let changes = self
-            .rows_with_action("create")
-            .chain(self.rows_with_action("change"))
+            .rows_with_action(RowAction::Create)
+            .chain(self.rows_with_action(RowAction::Change))
             .count();
-        match self.rows_with_action("refuse").count() {
+        match self.rows_with_action(RowAction::Refuse).count() {
             0 if changes == 0 => "Nothing to change.".into(),
             0 if self.dry_run => {
                 "Nothing was changed. Run the command without --dry-run to import these rows."
@@ -187,8 +225,8 @@ impl Report {
 impl Document for Report {
     fn text(&self) -> String {
         let mut lines = self.notes.clone();
-        lines.extend(self.causes("skip", "is skipped"));
-        lines.extend(self.causes("refuse", "is refused"));
+        lines.extend(self.causes(RowAction::Skip, "is skipped"));
+        lines.extend(self.causes(RowAction::Refuse, "is refused"));
         let counts = if self.is_success() {
             self.counts()
         } else {
@@ -201,15 +239,14 @@ impl Document for Report {
 
     fn listed(&self) -> Option<Rows> {
         let cells = |row: &Row| {
-            let cells = [
-                &row.file,
-                &row.row.to_string(),
-                row.kind,
-                &row.name,
-                &row.action,
-                &row.cause,
-            ];
-            vec![cells.map(str::to_owned).to_vec()]
+            vec![vec![
+                row.file.clone(),
+                row.row.to_string(),
+                row.kind.to_string(),
+                row.name.clone(),
+                row.action.into(),
+                row.cause.clone(),
+            ]]
         };
         Some(Rows {
             key: "rows",
@@ -223,8 +260,8 @@ impl Document for Report {
             Format::Table | Format::Json | Format::Yaml => return Vec::new(),
             Format::Wide | Format::Csv => Vec::new(),
             Format::Name => [
-                self.causes("skip", "is skipped"),
-                self.causes("refuse", "is refused"),
+                self.causes(RowAction::Skip, "is skipped"),
+                self.causes(RowAction::Refuse, "is refused"),
             ]
             .concat(),
         };
@@ -233,6 +270,6 @@ impl Document for Report {
     }
 
     fn is_success(&self) -> bool {
-        self.rows_with_action("refuse").next().is_none()
+        self.rows_with_action(RowAction::Refuse).next().is_none()
     }
 }

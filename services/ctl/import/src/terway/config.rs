@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use berth_conventions::terway::{pool_field, pool_flag, why_ignored};
+use berth_proto::v1::EniMode;
 use serde_json::{Value, json};
 
 use super::context::texts;
@@ -127,14 +128,14 @@ impl Config {
 
     /// Returns the node's ENI mode in two spellings: that of the NodePool object, and that of the
     /// API.
-    pub fn mode(&self) -> (&'static str, &'static str) {
+    pub fn mode(&self) -> (&'static str, EniMode) {
         match (
             self.is_exclusive,
             self.daemon["enable_eni_trunking"] == true,
         ) {
-            (true, _) => ("Exclusive", "exclusive"),
-            (false, true) => ("Trunk", "shared+trunk"),
-            (false, false) => ("Shared", "shared"),
+            (true, _) => ("Exclusive", EniMode::Exclusive),
+            (false, true) => ("Trunk", EniMode::SharedTrunk),
+            (false, false) => ("Shared", EniMode::Shared),
         }
     }
 

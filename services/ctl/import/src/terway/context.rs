@@ -1,7 +1,9 @@
 //! Converts Terway's PodNetworking rules and the pods to API messages. The servers need them to
 //! predict where each pod will get its next address. This module does no I/O.
 
-use berth_proto::v1::{ImportContextRequest, NamespaceFact, PodFact, SetPodNetworkingRequest};
+use berth_proto::v1::{
+    ImportContextRequest, NamespaceFact, PodFact, SelectorOperator, SetPodNetworkingRequest,
+};
 use serde_json::Value;
 
 use super::survey::{Survey, namespace};
@@ -63,10 +65,11 @@ fn selector(object: &Value) -> Option<String> {
     let labels = pairs(&object["matchLabels"]).map(|(key, value)| format!("{key}={value}"));
     let expressions = items(&object["matchExpressions"]).map(|expression| {
         let key = text(&expression["key"]);
-        match text(&expression["operator"]) {
-            "Exists" => key.to_owned(),
-            "DoesNotExist" => format!("!{key}"),
-            operator => format!(
+        let operator = text(&expression["operator"]);
+        match SelectorOperator::from(operator) {
+            SelectorOperator::Exists => key.to_owned(),
+            SelectorOperator::DoesNotExist => format!("!{key}"),
+            _ => format!(
                 "{key} {} ({})",
                 operator.to_lowercase(),
                 texts(&expression["values"]).join(",")

@@ -8,6 +8,7 @@ use berth_conventions::annotations::TERWAY_RESERVATION;
 use berth_proto::v1::{
     FixedAddress, ImportEnisRequest, ImportEnisResponse, ImportedNode, SetNodePoolRequest,
 };
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::config::{Config, Pool};
@@ -15,6 +16,30 @@ use super::survey::{Survey, annotation, label, namespace, path};
 use super::{annotations, context};
 use crate::report::terway::{Finding, Kind};
 use berthctl_common::kubernetes::json::{items, name, text};
+use berthctl_common::variant;
+
+/// The phases of a PodENI in which Terway's controller is not working on it.
+#[derive(PartialEq, Deserialize)]
+enum SettledPhase {
+    Bind,
+    Unbind,
+}
+
+/// Says whether Terway keeps a PodENI's address after its pod has ended.
+#[derive(PartialEq, Deserialize)]
+enum AllocationType {
+    #[serde(alias = "")]
+    Elastic,
+    Fixed,
+}
+
+fn is_unbound(pod_eni: &Value) -> bool {
+    variant(text(&pod_eni["status"]["phase"])) == Some(SettledPhase::Unbind)
+}
+
+fn allocation_type(allocation: &Value) -> Option<AllocationType> {
+    variant(text(&allocation["allocationType"]["type"]))
+}
 
 /// The label that chooses a node's pool.
 pub const POOL_LABEL: &str = "berth.io/pool";
@@ -75,7 +100,7 @@ impl Plan {
         };
         if labelled.is_empty() || labelled == pool.name {
             imported.pool.clone_from(&pool.name);
-            imported.planned_mode = config.mode().1.to_owned();
+            imported.planned_mode = config.mode().1.into();
             imported.planned_security_groups = config.security_groups();
             plan.pool = Some(pool);
             if config.vswitches().is_empty() {
@@ -94,9 +119,8 @@ impl Plan {
                     });
             }
         }
-        let is_here = |pod_eni: &&Value| {
-            pod_eni["status"]["instanceID"] == instance && pod_eni["status"]["phase"] != "Unbind"
-        };
+        let is_here =
+            |pod_eni: &&Value| pod_eni["status"]["instanceID"] == instance && !is_unbound(pod_eni);
         survey
             .pod_enis
             .iter()
@@ -145,12 +169,12 @@ impl Plan {
         plan.configure(survey, &Value::Null);
         let is_fixed = |pod_eni: &Value| {
             items(&pod_eni["spec"]["allocations"])
-                .any(|allocation| allocation["allocationType"]["type"] == "Fixed")
+                .any(|allocation| allocation_type(allocation) == Some(AllocationType::Fixed))
         };
         let detached = survey
             .pod_enis
             .iter()
-            .filter(|pod_eni| pod_eni["status"]["phase"] == "Unbind" && is_fixed(pod_eni));
+            .filter(|pod_eni| is_unbound(pod_eni) && is_fixed(pod_eni));
         detached.for_each(|pod_eni| plan.add_pod_eni(survey, pod_eni));
         let paths = BTreeSet::from_iter(plan.pod_enis.iter().map(path));
         for pod in survey.pods.iter().filter(|pod| paths.contains(&path(pod))) {
@@ -227,16 +251,16 @@ impl Plan {
                 survey.namespace
             ));
         }
-        if !["Bind", "Unbind"].contains(&phase) {
+        if variant::<SettledPhase>(phase).is_none() {
             conflicts.push(format!("PodENI {pod} is in phase {phase:?}; let Terway's controller finish, and import again"));
         }
         for allocation in items(&object["spec"]["allocations"]) {
             let kind = &allocation["allocationType"];
             if !["", "eth0"].contains(&text(&allocation["interface"])) {
                 conflicts.push(format!("pod {pod} has several ENIs, and Berth adopts only that of eth0; delete the pod and its PodENI"));
-            } else if !["", "Elastic", "Fixed"].contains(&text(&kind["type"])) {
+            } else if allocation_type(allocation).is_none() {
                 conflicts.push(format!("PodENI {pod} has the unknown allocation type {}, so its address may be fixed; delete the pod and its PodENI", kind["type"]));
-            } else if kind["type"] == "Fixed" {
+            } else if allocation_type(allocation) == Some(AllocationType::Fixed) {
                 let both = ["ipv4", "ipv6"].map(|family| text(&allocation[family]).to_owned());
                 // If the TTL cannot be parsed, keep the address indefinitely, as Terway does.
                 let ttl = humantime::parse_duration(text(&kind["releaseAfter"]))

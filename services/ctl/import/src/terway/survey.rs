@@ -11,8 +11,9 @@ use super::config::Config;
 use crate::kubernetes_objects::list;
 use crate::report::terway::{Finding, Kind};
 use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::{items, name, text};
+use berthctl_common::kubernetes::json::{items, name, pod_phase, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
+use berthctl_common::kubernetes::states::PodPhase;
 
 /// The node label that makes Terway's DaemonSet and controllers ignore a node.
 pub const IGNORE_LABEL: &str = "k8s.aliyun.com/ignore-by-terway";
@@ -181,7 +182,7 @@ impl Survey {
     fn running(&self) -> impl Iterator<Item = &Value> {
         self.pods
             .iter()
-            .filter(|pod| !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed"))
+            .filter(|pod| !pod_phase(pod).is_some_and(PodPhase::is_finished))
     }
 
     /// Returns the unfinished pods on `node` that do not use the host network.

@@ -12,6 +12,7 @@ use berthctl_common::error::Error;
 use berthctl_common::options::change::Change;
 use berthctl_common::output::{Document, table};
 use berthctl_common::session::{PAGE_SIZE, Session};
+use berthctl_common::variant;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -71,11 +72,19 @@ async fn enis(session: &Session) -> Result<Vec<v1::Eni>, Error> {
     Ok(session.client().list_all(request).await?.items)
 }
 
-fn enis_of_kind(cloud: &v1::CompareCloudResponse, kind: &str) -> Vec<String> {
+/// The kinds of differences between the cloud and the ledger that a release reports.
+#[derive(Clone, Copy, PartialEq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum DifferenceKind {
+    Orphan,
+    Unowned,
+}
+
+fn enis_of_kind(cloud: &v1::CompareCloudResponse, kind: DifferenceKind) -> Vec<String> {
     cloud
         .differences
         .iter()
-        .filter(|difference| difference.kind == kind)
+        .filter(|difference| variant(&difference.kind) == Some(kind))
         .map(|difference| difference.eni.clone())
         .collect()
 }
@@ -96,7 +105,7 @@ impl Release {
             enis: enis(session).await?,
             orphans: enis_of_kind(
                 &session.client().compare_cloud(Default::default()).await?,
-                "orphan",
+                DifferenceKind::Orphan,
             ),
         };
         if self.dry_run || !plan.is_success() {
@@ -145,7 +154,7 @@ impl Release {
             if left == 0 && is_fresh {
                 return Ok(Done {
                     released: true,
-                    unowned: enis_of_kind(&cloud, "unowned"),
+                    unowned: enis_of_kind(&cloud, DifferenceKind::Unowned),
                 });
             }
             if began.elapsed() >= self.wait {

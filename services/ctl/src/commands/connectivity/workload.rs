@@ -12,8 +12,9 @@ use super::paths::{Addresses, Outcome, PORT, Path, Pod};
 use super::probe::Failures;
 use crate::kubernetes::node::Node;
 use berthctl_common::error::Error;
-use berthctl_common::kubernetes::json::{address, items, text};
+use berthctl_common::kubernetes::json::{address, items, pod_phase, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
+use berthctl_common::kubernetes::states::PodPhase;
 
 const NAME: &str = "berth-connectivity";
 /// The interval between checks of whether the test pods have started.
@@ -290,12 +291,12 @@ impl Workload {
         loop {
             let pods = self.get("pods")?;
             if let Some(failed) =
-                items(&pods["items"]).find(|pod| pod["status"]["phase"] == "Failed")
+                items(&pods["items"]).find(|pod| pod_phase(pod) == Some(PodPhase::Failed))
             {
                 return Err(pod_failed_error(failed));
             }
             let is_up = |pod: &&Value| {
-                pod["status"]["phase"] == "Running" && pod["status"]["podIP"].is_string()
+                pod_phase(pod) == Some(PodPhase::Running) && pod["status"]["podIP"].is_string()
             };
             let waiting = items(&pods["items"]).find(|pod| !is_up(pod)).cloned();
             match waiting {

@@ -197,7 +197,7 @@ impl Set {
         }
         if let Ok(known) = known {
             let becomes_exclusive =
-                self.mode == Some(Mode::Exclusive) && known.mode != request.mode;
+                self.mode == Some(Mode::Exclusive) && known.mode() != request.mode();
             if becomes_exclusive && self.max_idle.is_none() && known.max_idle > MAX_IDLE_EXCLUSIVE {
                 note(&format!(
                     "berthctl: each node of this pool may now keep {} unused ENIs, which count against the account's ENI quota; pass \

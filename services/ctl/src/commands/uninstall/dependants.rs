@@ -7,7 +7,9 @@ use serde::de::IgnoredAny;
 
 use super::facts::Dependants;
 use super::names::SYSTEM;
-use super::object::{Body, Object, is_reachable, is_ready, node_of};
+use super::object::{Body, Object, node_of};
+use crate::kubernetes::node::is_reachable;
+use crate::kubernetes::pod::is_ready;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::kubectl::Kubectl;
 

@@ -4,8 +4,9 @@
 use k8s_openapi::api::core::v1::Pod;
 
 use super::names::{CONFIG_MAP, DAEMON_SET, Name, Part};
-use super::object::{Body, COMPONENT_LABEL, Id, Object, is_reachable, node_of};
+use super::object::{Body, COMPONENT_LABEL, Id, Object, node_of};
 use super::ownership::{self, Classified, deletion_rank};
+use crate::kubernetes::node::is_reachable;
 
 pub struct Inventory {
     /// The namespace in which Berth is or was installed.

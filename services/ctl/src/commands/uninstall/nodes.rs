@@ -11,7 +11,8 @@ use k8s_openapi::api::core::v1::{ContainerState, Pod};
 use super::facts::{Facts, Obstacle, Outcome, Step};
 use super::inventory::Inventory;
 use super::names::{CLEAN_UP, DAEMON_SET, PURGE, Part, SYSTEM};
-use super::object::{Object, is_ready, node_of};
+use super::object::{Object, node_of};
+use crate::kubernetes::pod::is_ready;
 
 /// Cleans the nodes. It does not wait for a node that is down, or whose pods still use Berth.
 pub fn clean(facts: &Facts) -> Result<Outcome, Step> {

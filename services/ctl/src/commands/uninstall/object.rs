@@ -276,24 +276,6 @@ pub fn lookup<'a>(texts: &'a Option<Texts>, key: &str) -> Option<&'a str> {
     texts.as_ref()?.get(key).map(String::as_str)
 }
 
-/// Returns true if the node's kubelet reports to Kubernetes. Pods on the host's network can then
-/// run there, even if the node is not Ready.
-pub fn is_reachable(node: &Node) -> bool {
-    let mut conditions = node
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status != "Unknown")
-}
-
-pub fn is_ready(pod: &Pod) -> bool {
-    let mut conditions = pod
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
-}
-
 /// Returns the name of the pod's node, or an empty string if the pod is not scheduled yet.
 pub fn node_of(pod: &Pod) -> &str {
     let spec = pod.spec.as_ref();

@@ -96,9 +96,9 @@ impl Create {
 
     fn request(self) -> v1::CreateVSwitchRequest {
         let network = if self.cloud_id.is_some() {
-            "vpc"
+            v1::NetworkKind::Vpc
         } else {
-            "routed"
+            v1::NetworkKind::Routed
         };
         v1::CreateVSwitchRequest {
             change: Some(self.change.to_wire()),
@@ -110,7 +110,7 @@ impl Create {
             ipv6_gateway: self.ipv6_gateway.unwrap_or_default(),
             exclusions: self.exclusions,
             cooling_ms: cooling::to_ms(self.cooling),
-            network_kind: self.network.unwrap_or_else(|| network.to_owned()),
+            network_kind: self.network.unwrap_or_else(|| network.into()),
             cloud_id: self.cloud_id.unwrap_or_default(),
             fencing: self.fencing.unwrap_or_default(),
             outside: self.outside.into_wire(),

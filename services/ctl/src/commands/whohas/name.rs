@@ -38,7 +38,7 @@ pub(super) async fn refusal(session: &Session, asked: &WhoHas) -> Error {
     let matching: Vec<_> = found.iter().filter(has_name).collect();
     let pods = matching
         .iter()
-        .filter(|candidate| candidate.kind == "pod")
+        .filter(|candidate| candidate.kind() == v1::MatchKind::Pod)
         .take(PODS_MAX);
     let mut what = format!("{name:?} is a name, but whohas takes an IP address, a CIDR or a range");
     let mut explained = None;
@@ -50,9 +50,12 @@ pub(super) async fn refusal(session: &Session, asked: &WhoHas) -> Error {
         what += &format!("; pod {pod} now: {}", matched.detail);
         explained.get_or_insert(pod);
     }
-    let other = matching
-        .iter()
-        .find(|candidate| ["node", "vswitch"].contains(&candidate.kind.as_str()));
+    let other = matching.iter().find(|candidate| {
+        matches!(
+            candidate.kind(),
+            v1::MatchKind::Node | v1::MatchKind::VSwitch
+        )
+    });
     let next = match (explained, other) {
         (None, Some(matched)) => format!(
             "`berthctl holdings --{} {}` lists its addresses",

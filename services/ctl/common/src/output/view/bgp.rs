@@ -101,8 +101,10 @@ impl Item for v1::BgpSession {
     fn rows(&self) -> Vec<Vec<String>> {
         // The route count and graceful restart are only known for an established session. Leave
         // both columns empty in any other state.
-        let [routes, graceful_restart] = match self.state.as_str() {
-            "Established" => [self.routes.to_string(), yes_or_no(self.graceful_restart)],
+        let [routes, graceful_restart] = match self.state() {
+            v1::BgpState::Established => {
+                [self.routes.to_string(), yes_or_no(self.graceful_restart)]
+            }
             _ => Default::default(),
         };
         vec![vec![

@@ -15,6 +15,7 @@ pub use watched::{CheckSummary, Watched};
 
 use std::collections::BTreeMap;
 
+use berth_conventions::reason::Reason;
 use berth_proto::v1;
 use serde::Serialize;
 
@@ -35,15 +36,6 @@ const IF_DIVERGED: &str = "rebuild the server that differs from the majority (se
 /// The advice to give if a server's term or revision has decreased.
 const IF_ROLLED_BACK: &str = "unless you have just restarted, rebuilt or restored that server, check its disk and its log, and please \
                               report this as a bug";
-
-/// The reason code of the warning that is raised when an agent or the operator does not report to
-/// the servers.
-const NOT_COMPARED: &str = "NotCompared";
-
-/// The reason code of the note which confirms that routers can reach the pod addresses that Berth
-/// announces. Other notes describe possible problems. This one is good news, so it is displayed
-/// separately.
-const ADDRESSES_REACHED: &str = "AddressesReached";
 
 /// The result of one run of `berthctl check`.
 #[derive(Debug, Serialize)]
@@ -104,7 +96,7 @@ impl CheckReport {
         self.warnings
             .iter()
             .chain(&self.acknowledged)
-            .any(|warning| warning.reason == NOT_COMPARED)
+            .any(is_not_compared)
     }
 
     /// Adds the problems that the leader has detected. Whether a problem fails the check depends
@@ -117,7 +109,8 @@ impl CheckReport {
         self.findings.dedup();
         self.holds = self.findings.is_empty();
         for note in &listed.notes {
-            if note.reason == ADDRESSES_REACHED {
+            // This note is good news, so it is displayed apart from the possible problems.
+            if matches!(Reason::named(&note.reason), Reason::AddressesReached) {
                 self.reached = Some(sentence(note));
             } else {
                 self.notes.push(sentence(note));
@@ -189,7 +182,7 @@ impl Document for CheckReport {
         parts.extend(
             self.warnings
                 .iter()
-                .filter(|trouble| trouble.reason != NOT_COMPARED)
+                .filter(|trouble| !is_not_compared(trouble))
                 .map(warning),
         );
         parts.extend(
@@ -208,6 +201,11 @@ impl Document for CheckReport {
     fn is_success(&self) -> bool {
         self.holds
     }
+}
+
+/// Returns true if the warning says that an agent or the operator does not report to the servers.
+fn is_not_compared(warning: &v1::Trouble) -> bool {
+    matches!(Reason::named(&warning.reason), Reason::NotCompared)
 }
 
 fn warning(trouble: &v1::Trouble) -> String {

@@ -8,7 +8,7 @@ use crate::output::table;
 
 impl Document for v1::CloudStatusResponse {
     fn text(&self) -> String {
-        if self.level == "none" {
+        if self.level() == v1::CloudLevel::None {
             return "no cloud is configured; to let Berth manage ENIs, start berthd with --cloud and --region"
                 .into();
         }

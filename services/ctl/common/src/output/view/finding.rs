@@ -5,6 +5,13 @@ use berth_proto::v1;
 
 use super::{Item, moment};
 use crate::output::Document;
+use crate::variant;
+
+/// The kinds of objects that a finding's message does not name.
+#[derive(PartialEq, serde::Deserialize)]
+enum Subject {
+    NetworkPolicy,
+}
 
 /// Returns true if the problem is an error. A severity that we do not recognize comes from a newer
 /// release, and counts as an error.
@@ -19,7 +26,7 @@ pub fn sentence(finding: &v1::Trouble) -> String {
     let v1::Trouble { name, message, .. } = finding;
     if finding.from_agent {
         format!("node {name}: {}: {message}", finding.reason)
-    } else if finding.kind == "NetworkPolicy" {
+    } else if variant(&finding.kind) == Some(Subject::NetworkPolicy) {
         format!("NetworkPolicy {}/{name}: {message}", finding.namespace)
     } else {
         message.clone()

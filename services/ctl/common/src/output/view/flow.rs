@@ -179,7 +179,7 @@ fn name(end: &v1::FlowEnd) -> String {
         .find(|name| !name.is_empty())
     {
         Some(name) => format!("{}/{name}", end.namespace),
-        None if end.kind == "node" => format!("node:{}", end.node),
+        None if end.kind() == v1::FlowEndKind::Node => format!("node:{}", end.node),
         None => end.address.clone(),
     }
 }
@@ -191,7 +191,9 @@ pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
     let candidates = candidates(callers);
     let node = candidates.first().map_or("", |(holding, _)| &holding.node);
     match candidates[..] {
-        [(only, _)] if only.kind == "node" => return format!("{address}: node {node} ({moment})"),
+        [(only, _)] if only.kind() == v1::HoldingKind::Node => {
+            return format!("{address}: node {node} ({moment})");
+        }
         [(only, _)] => {
             return format!(
                 "{address}: pod {}, masqueraded by node {node} ({moment})",

@@ -96,9 +96,9 @@ impl Holder {
             }
             (None, Some(state)) if let Some(last) = &self.answer.last_holding => {
                 let holder = holding::short_holder(last);
-                let whose = match last.kind.as_str() {
-                    "pod" => format!("{holder} on node {}", last.node),
-                    kind => format!("{kind} {holder}"),
+                let whose = match last.kind() {
+                    v1::HoldingKind::Pod => format!("{holder} on node {}", last.node),
+                    _ => format!("{} {holder}", last.kind),
                 };
                 format!("{address}: no pod; {state}, last held by {whose} ({moment})")
             }

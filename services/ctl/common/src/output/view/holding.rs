@@ -1,7 +1,7 @@
 //! Displays holdings. A holding records that a pod, claim or reservation held an address, and from
 //! when to when.
 
-use berth_proto::v1;
+use berth_proto::v1::{self, HoldingKind};
 use serde::Serialize;
 
 use super::{moment, wording};
@@ -84,7 +84,7 @@ impl Document for Holdings {
 
     fn reword(&self, cells: &mut [String]) {
         if let [_, kind, holder, ..] = cells
-            && kind == "claim"
+            && HoldingKind::from(kind.as_str()) == HoldingKind::Claim
         {
             *holder = wording::claim_name(holder);
         }
@@ -150,10 +150,10 @@ fn cells(holding: &v1::Holding) -> Vec<String> {
 
 /// Returns the name of the pod, claim, reservation owner or node that held the address.
 pub fn holder(holding: &v1::Holding) -> String {
-    match holding.kind.as_str() {
-        "claim" => holding.claim.clone(),
-        "reservation" => holding.owner.clone(),
-        "node" => holding.node.clone(),
+    match holding.kind() {
+        HoldingKind::Claim => holding.claim.clone(),
+        HoldingKind::Reservation => holding.owner.clone(),
+        HoldingKind::Node => holding.node.clone(),
         _ if holding.pod.is_empty() => holding.container_id.clone(),
         _ => format!("{}/{}", holding.namespace, holding.pod),
     }
@@ -161,8 +161,8 @@ pub fn holder(holding: &v1::Holding) -> String {
 
 /// Like [`holder`], but names a claim as users type it.
 pub fn short_holder(holding: &v1::Holding) -> String {
-    match holding.kind.as_str() {
-        "claim" => wording::claim_name(&holding.claim),
+    match holding.kind() {
+        HoldingKind::Claim => wording::claim_name(&holding.claim),
         _ => holder(holding),
     }
 }

@@ -69,9 +69,9 @@ fn row(member: &v1::Member, leads: bool) -> Vec<String> {
         (_, true) => "alive",
         _ => "silent",
     };
-    let role = match member.role.as_str() {
-        "learner" if member.stays_learner => "permanent learner",
-        role => role,
+    let role = match member.role() {
+        v1::MemberRole::Learner if member.stays_learner => "permanent learner",
+        _ => member.role.as_str(),
     };
     let history = match member.history_revision {
         0 => "incomplete".to_owned(),
@@ -95,7 +95,9 @@ fn row(member: &v1::Member, leads: bool) -> Vec<String> {
 }
 
 fn voters(members: &[v1::Member]) -> Vec<&str> {
-    let voters = members.iter().filter(|member| member.role == "voter");
+    let voters = members
+        .iter()
+        .filter(|member| member.role() == v1::MemberRole::Voter);
     voters.map(|member| member.name.as_str()).collect()
 }
 

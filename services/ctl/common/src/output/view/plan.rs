@@ -1,10 +1,11 @@
 //! Displays the problems that `berthctl plan check` found in a planned network layout.
 
 use berth_proto::v1;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::output::Document;
 use crate::output::table;
+use crate::variant;
 
 /// The result of `berthctl plan check`.
 #[derive(Debug, Serialize)]
@@ -16,14 +17,20 @@ pub struct Findings {
     pub answer: v1::ValidatePlanResponse,
 }
 
-/// The severity of a problem that must be fixed before the plan can work.
-const REFUSED: &str = "refused";
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Severity {
+    /// The problem must be fixed before the plan can work.
+    Refused,
+    Warning,
+}
 
 // === impl Findings ===
 
 impl From<v1::ValidatePlanResponse> for Findings {
     fn from(answer: v1::ValidatePlanResponse) -> Self {
-        let holds = { answer.findings.iter() }.all(|finding| finding.severity != REFUSED);
+        let holds = { answer.findings.iter() }
+            .all(|finding| variant(&finding.severity) != Some(Severity::Refused));
         Self { holds, answer }
     }
 }

@@ -34,12 +34,38 @@ pub struct Verification {
 struct Behaviour {
     name: &'static str,
     assumption: &'static str,
-    /// The result of testing this behaviour: "as assumed", "differs", "skipped" or "not tried".
-    result: &'static str,
+    result: Outcome,
     /// What the cloud did instead of the assumed behaviour, or why the test was skipped.
     detail: Option<String>,
     /// How Berth is affected if the cloud does not behave as assumed.
     consequence: Option<&'static str>,
+}
+
+/// The result of testing a behaviour.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[serde(into = "&'static str")]
+enum Outcome {
+    AsAssumed,
+    Differs,
+    Skipped,
+    NotTried,
+}
+
+impl Outcome {
+    fn name(self) -> &'static str {
+        match self {
+            Self::AsAssumed => "as assumed",
+            Self::Differs => "differs",
+            Self::Skipped => "skipped",
+            Self::NotTried => "not tried",
+        }
+    }
+}
+
+impl From<Outcome> for &'static str {
+    fn from(outcome: Outcome) -> Self {
+        outcome.name()
+    }
 }
 
 // === impl Planned ===
@@ -49,7 +75,7 @@ impl Planned {
         let behaviours = plan.behaviours.iter().map(|behaviour| Behaviour {
             name: behaviour.name,
             assumption: behaviour.assumption,
-            result: "not tried",
+            result: Outcome::NotTried,
             detail: None,
             consequence: None,
         });
@@ -107,9 +133,9 @@ impl Verification {
         let holds = report.is_success();
         for (shown, (behaviour, result)) in run.behaviours.iter_mut().zip(report.results) {
             (shown.result, shown.consequence) = match result {
-                Ok(()) => ("as assumed", None),
-                Err(Problem::Differs(_)) => ("differs", Some(behaviour.consequence)),
-                Err(_) => ("skipped", None),
+                Ok(()) => (Outcome::AsAssumed, None),
+                Err(Problem::Differs(_)) => (Outcome::Differs, Some(behaviour.consequence)),
+                Err(_) => (Outcome::Skipped, None),
             };
             shown.detail = result.err().map(|problem| problem.to_string());
         }
@@ -130,8 +156,8 @@ impl Verification {
                 .filter(|behaviour| behaviour.result == result)
                 .count()
         };
-        let same = count("as assumed");
-        let different = count("differs");
+        let same = count(Outcome::AsAssumed);
+        let different = count(Outcome::Differs);
         let mut lines = vec![
             format!(
                 "Of {} behaviours, {same} were as assumed and {different} differed.",
@@ -166,9 +192,12 @@ impl Document for Verification {
                 |behaviour| match (&behaviour.detail, behaviour.consequence) {
                     (Some(why), None) => vec![
                         behaviour.name.to_owned(),
-                        format!("{}: {why}", behaviour.result),
+                        format!("{}: {why}", behaviour.result.name()),
                     ],
-                    _ => vec![behaviour.name.to_owned(), behaviour.result.to_owned()],
+                    _ => vec![
+                        behaviour.name.to_owned(),
+                        behaviour.result.name().to_owned(),
+                    ],
                 },
             );
         let mut parts = vec![table::columns(&["BEHAVIOUR", "RESULT"], rows)];

@@ -87,8 +87,8 @@ impl Item for v1::VSwitch {
 
     fn rows(&self) -> Vec<Vec<String>> {
         let row = |counts: &v1::StateCounts| {
-            let (cidr, gateway) = match family_name(counts.family) {
-                "ipv6" => (&self.ipv6_cidr, &self.ipv6_gateway),
+            let (cidr, gateway) = match counts.family() {
+                v1::AddressFamily::Ipv6 => (&self.ipv6_cidr, &self.ipv6_gateway),
                 _ => (&self.ipv4_cidr, &self.ipv4_gateway),
             };
             let other = named_counts(counts)

@@ -9,6 +9,7 @@ use super::implied::{self, InferredSubnet, Origin};
 use super::{Entry, Reservation, Source, ranges, skipped, status};
 use crate::csv::columns::Column;
 use crate::csv::infoblox::Object;
+use crate::report::csv::ObjectKind;
 
 /// The maximum number of addresses or ranges in one row. A limit is needed because each of them
 /// gets a copy of the row's text.
@@ -49,7 +50,7 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
         entries.extend(
             ranges
                 .iter()
-                .map(|range| skipped("reservation", range.to_string(), cause.clone())),
+                .map(|range| skipped(ObjectKind::Reservation, range.to_string(), cause.clone())),
         );
         return Ok(entries);
     }

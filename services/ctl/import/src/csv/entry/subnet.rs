@@ -11,6 +11,7 @@ use super::super::infoblox::Object;
 use super::super::prefixes::spans;
 use super::status::{self, Availability};
 use super::{Cells, Entry, Source, ranges, skipped, split_list};
+use crate::report::csv::ObjectKind;
 use berthctl_common::options::boolean;
 use berthctl_common::time;
 
@@ -46,7 +47,7 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
         .and_then(|text| text.strip_suffix(" (folder)"))
     {
         return Ok(skipped(
-            "subnet",
+            ObjectKind::Subnet,
             name.into(),
             "it is a folder of phpIPAM".into(),
         ));
@@ -67,7 +68,7 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
     let is_withheld = matches!(availability, Availability::Withheld(_));
     if let Availability::Container(cause) | Availability::Withheld(cause) = availability {
         return Ok(Entry::Skipped {
-            kind: "subnet",
+            kind: ObjectKind::Subnet,
             name: label(&settings),
             cause,
             prefixes: spans(&settings),
@@ -167,16 +168,13 @@ fn networks(cells: &mut Cells) -> Result<v1::CreateVSwitchRequest, String> {
     }
     // In Berth's own export, an empty gateway means that the subnet has none. Send "none" in that
     // case, because the server would replace an empty value with the default gateway.
+    let is_routed = settings.network_kind() == v1::NetworkKind::Routed;
     let families = [
         (&settings.ipv4_cidr, &mut settings.ipv4_gateway),
         (&settings.ipv6_cidr, &mut settings.ipv6_gateway),
     ];
     for (cidr, gateway) in families {
-        if cells.source == Source::Berth
-            && settings.network_kind == "routed"
-            && !cidr.is_empty()
-            && gateway.is_empty()
-        {
+        if cells.source == Source::Berth && is_routed && !cidr.is_empty() && gateway.is_empty() {
             *gateway = "none".into();
         }
     }

@@ -1,6 +1,6 @@
 //! Samples with the headers of other tools' exports.
 
-use berth_proto::v1;
+use berth_proto::v1::{self, RowAction};
 
 use super::{Mapping, Prepared, collect, read};
 
@@ -49,7 +49,7 @@ pub(super) fn read_beside(file: &str, subnet: &v1::VSwitch) -> Prepared {
         .finish(std::slice::from_ref(subnet), false)
 }
 
-pub(super) fn rows(all: &Prepared, action: &str) -> Vec<usize> {
+pub(super) fn rows(all: &Prepared, action: RowAction) -> Vec<usize> {
     all.rows
         .iter()
         .filter(|row| row.action == action)
@@ -90,7 +90,7 @@ netwrok,10.3.0.0,24
     );
     assert_eq!(all.request.subnets[0].tags["site"], "north");
     assert_eq!(
-        (rows(&all, "skip"), rows(&all, "refuse")),
+        (rows(&all, RowAction::Skip), rows(&all, RowAction::Refuse)),
         (vec![6, 8, 10], vec![14])
     );
     assert!(all.notes.concat().contains("cnamerecord (1)"));
@@ -132,7 +132,7 @@ fn parent_prefixes() {
         .expect("readable")
         .finish(&[existing("10.2.3.0/24")], false);
     assert_eq!(sent(&all), ["10.1.0.0/24", "10.2.3.9 ()", "10.9.9.9 ()"]);
-    assert_eq!(rows(&all, "skip"), [3, 4, 5]);
+    assert_eq!(rows(&all, RowAction::Skip), [3, 4, 5]);
     assert!(all.rows[2].cause.contains("parent of 10.2.3.0/24"));
 }
 
@@ -143,7 +143,7 @@ fn shared_addresses() {
         "ip,owner,role,comment\n10.0.0.9,a,VIP,one\n10.0.0.9,b,VIP,two\n10.0.0.8,a\n10.0.0.8,b\n",
     );
     assert_eq!(sent(&all)[0], "10.0.0.9 a, b (one; two)");
-    assert_eq!(rows(&all, "refuse"), [5]);
+    assert_eq!(rows(&all, RowAction::Refuse), [5]);
     let many = String::from_iter((0..99).map(|host| format!("10.0.0.9,host-{host}\n")));
     let all = read(format!("ip,device\n{many}"));
     let owner = &all.request.reservations[0].owner;
@@ -185,7 +185,7 @@ fn differing_gateways_and_zones() {
             let notes = all.notes.concat();
             assert_eq!(notes.contains("row 3: gateway"), differs, "{notes}");
             assert_eq!(notes.contains("row 3: zone"), differs, "{notes}");
-            assert!(rows(&all, "refuse").is_empty());
+            assert!(rows(&all, RowAction::Refuse).is_empty());
         }
     }
 }
@@ -220,7 +220,7 @@ fn aws_rows_of_existing_subnets() {
 #[test]
 fn long_cooling() {
     let all = read("cidr,cooling\n10.0.0.0/24,3d\n10.0.1.0/24,1d\n");
-    assert_eq!(rows(&all, "refuse"), [2]);
+    assert_eq!(rows(&all, RowAction::Refuse), [2]);
     assert!(all.rows[0].cause.contains("cooling 3d is too long"));
 }
 
@@ -232,12 +232,16 @@ fn parents_share_their_scope() {
             let all = read(format!(
                 "cidr,{column}\n10.0.0.0/16,{value}\n10.0.1.0/24,a\n"
             ));
-            assert_eq!(rows(&all, "skip").len(), skipped, "{column} {value}");
+            assert_eq!(
+                rows(&all, RowAction::Skip).len(),
+                skipped,
+                "{column} {value}"
+            );
         }
         let all = read_beside(
             &format!("cidr,zone\n10.0.0.0/16,{value}\n"),
             &existing("10.0.1.0/24"),
         );
-        assert_eq!(rows(&all, "skip").len(), skipped);
+        assert_eq!(rows(&all, RowAction::Skip).len(), skipped);
     }
 }

@@ -1,7 +1,7 @@
 //! The ways in which people state subnets and dates.
 
 use berth_address::parse;
-use berth_proto::v1;
+use berth_proto::v1::{self, RowAction};
 
 use super::super::users::new_subnets;
 use super::super::within::Within;
@@ -67,7 +67,7 @@ fn layouts_give_their_subnets() {
     ] {
         let all = read(file);
         assert_eq!(sent(&all).join("|"), expected, "{file}");
-        assert!(rows(&all, "refuse").is_empty(), "{file}");
+        assert!(rows(&all, RowAction::Refuse).is_empty(), "{file}");
     }
 }
 
@@ -106,7 +106,7 @@ fn within_takes_whole_subnets() {
     all.add("f", sheet, "default", &[]).expect("readable");
     let all = all.finish(&[], false);
     assert_eq!(sent(&all), ["10.1.0.0/24", "10.1.0.7 ()"]);
-    assert_eq!(rows(&all, "refuse"), [8]);
+    assert_eq!(rows(&all, RowAction::Refuse), [8]);
     assert_eq!(all.notes, ["--within leaves out 2 of 7 rows"]);
 }
 
@@ -115,7 +115,7 @@ fn within_takes_whole_subnets() {
 fn the_plan_names_the_users() {
     let mut all = read("cidr,zone,namespaces\n10.1.0.0/24,a,shop\n10.2.0.0/24,b\n10.3.0.0/24,a");
     for row in &mut all.rows[..2] {
-        row.action = "create".into();
+        row.action = RowAction::Create;
     }
     let node = |zone: &str, pool: &str| v1::Node {
         zone: zone.into(),

@@ -2,6 +2,7 @@
 
 use super::exports::{existing, read_beside, rows, sent};
 use super::{Mapping, Prepared, collect, read};
+use berth_proto::v1::RowAction;
 
 /// Imports `file` beside the subnet 10.0.3.0/24. After each refusal, it adds the last `--column`
 /// option that the refusal advises, as a user would.
@@ -11,7 +12,7 @@ fn follow_advice(file: &str) -> Prepared {
         let advice = match collect(file.as_bytes(), None, &mappings) {
             Ok(all) => {
                 let all = all.finish(&[existing("10.0.3.0/24")], false);
-                match all.rows.iter().find(|row| row.action == "refuse") {
+                match all.rows.iter().find(|row| row.action == RowAction::Refuse) {
                     Some(row) => row.cause.clone(),
                     None => return all,
                 }
@@ -29,22 +30,22 @@ fn follow_advice(file: &str) -> Prepared {
 #[test]
 fn only_a_known_status_gives_a_subnet_to_pods() {
     for (header, value, action) in [
-        ("Status", "In Use", "unchecked"),
-        ("State", "available", "unchecked"),
-        ("Mark utilized", "False", "unchecked"),
-        ("DHCP", "no", "unchecked"),
-        ("Status", "Decommissioned", "skip"),
-        ("State", "pending", "skip"),
-        ("Prefix Status", "Planned", "skip"),
-        ("状态", "停用", "skip"),
-        ("Mark utilized", "True", "skip"),
-        ("Enabled", "No", "skip"),
-        ("Status", "Quarantine", "refuse"),
-        ("Status", "#N/A", "refuse"),
-        ("Lifecycle", "EOL", "refuse"),
-        ("Type", "Retired", "refuse"),
-        ("DHCP", "yes", "refuse"),
-        ("Reserved", "first 10", "refuse"),
+        ("Status", "In Use", RowAction::Unchecked),
+        ("State", "available", RowAction::Unchecked),
+        ("Mark utilized", "False", RowAction::Unchecked),
+        ("DHCP", "no", RowAction::Unchecked),
+        ("Status", "Decommissioned", RowAction::Skip),
+        ("State", "pending", RowAction::Skip),
+        ("Prefix Status", "Planned", RowAction::Skip),
+        ("状态", "停用", RowAction::Skip),
+        ("Mark utilized", "True", RowAction::Skip),
+        ("Enabled", "No", RowAction::Skip),
+        ("Status", "Quarantine", RowAction::Refuse),
+        ("Status", "#N/A", RowAction::Refuse),
+        ("Lifecycle", "EOL", RowAction::Refuse),
+        ("Type", "Retired", RowAction::Refuse),
+        ("DHCP", "yes", RowAction::Refuse),
+        ("Reserved", "first 10", RowAction::Refuse),
     ] {
         let all = read(format!("Prefix,{header}\n10.0.7.0/24,{value}\n"));
         assert_eq!(rows(&all, action), [2], "{header} {value}: {:?}", all.rows);
@@ -140,7 +141,12 @@ fn unread_addresses_must_be_reserved() {
             "fixedaddress,10.0.3.2",
         ),
     ] {
-        let refusals = |file: &str| rows(&read_beside(file, &existing("10.0.3.0/24")), "refuse");
+        let refusals = |file: &str| {
+            rows(
+                &read_beside(file, &existing("10.0.3.0/24")),
+                RowAction::Refuse,
+            )
+        };
         assert_eq!(refusals(file).len(), 1, "{file}");
         assert!(refusals(&format!("{file}{reserving_row}")).is_empty());
     }
@@ -153,10 +159,10 @@ fn a_broken_formula_is_no_comment() {
     let all =
         read("No,IP\n#REF!,10.0.3.4\n#N/A,10.0.3.5\n#3,10.0.3.6\n# old,10.0.3.7\n#N/A,#N/A\n");
     assert_eq!(sent(&all), ["10.0.3.4 ()", "10.0.3.5 ()", "10.0.3.6 ()"]);
-    assert!(rows(&all, "refuse").is_empty());
+    assert!(rows(&all, RowAction::Refuse).is_empty());
     let long = "x".repeat(100_000);
     let all = read(format!("IP,Until\n#REF!,\n10.0.3.4,{long}\n"));
-    assert_eq!(rows(&all, "refuse"), [2, 3]);
+    assert_eq!(rows(&all, RowAction::Refuse), [2, 3]);
     assert!(all.rows.iter().all(|row| row.cause.len() < 2_000));
 }
 
@@ -184,6 +190,6 @@ fn chinese_sheets() {
 #[test]
 fn a_size_must_be_understood() {
     let all = read("Start,Size\n10.0.0.1,\n10.0.1.1,big\n10.0.2.1-5,9\n10.0.4.0,\"1,024\"\n");
-    assert_eq!(rows(&all, "refuse"), [2, 3, 4]);
+    assert_eq!(rows(&all, RowAction::Refuse), [2, 3, 4]);
     assert_eq!(sent(&all), ["10.0.4.0-10.0.7.255 ()"]);
 }

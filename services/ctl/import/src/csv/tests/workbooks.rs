@@ -1,5 +1,6 @@
 //! Whole command lines, on the files that `tests/workbooks/write.py` writes.
 
+use berth_proto::v1::RowAction;
 use clap::{Args, Command, FromArgMatches};
 
 use super::super::Csv;
@@ -24,7 +25,7 @@ fn a_workbook_reads_like_csv() {
     for file in ["plan.xlsx", "plan.xls"] {
         let all = import(file, &[]).expect(file);
         assert_eq!(all.request, expected.request);
-        assert_eq!(rows(&all, "unchecked"), [3, 3, 4]);
+        assert_eq!(rows(&all, RowAction::Unchecked), [3, 3, 4]);
     }
 }
 
@@ -50,6 +51,6 @@ fn every_sheet_is_accounted_for() {
 #[test]
 fn a_formula_without_a_result_is_not_blank() {
     let all = import("plan.xlsx", &["--sheet", "formulas"]).expect("readable");
-    assert_eq!(rows(&all, "refuse"), [2, 3]);
+    assert_eq!(rows(&all, RowAction::Refuse), [2, 3]);
     assert_eq!(sent(&all), ["10.1.0.10 it ()"]);
 }

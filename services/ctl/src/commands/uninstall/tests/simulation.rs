@@ -11,7 +11,8 @@ use crate::commands::uninstall::chart::Chart;
 use crate::commands::uninstall::driver::{self, Cluster, Request};
 use crate::commands::uninstall::facts::{Answer, Dependants, Facts, Progress, Step};
 use crate::commands::uninstall::names::{CLEAN_UP, DAEMON_SET, Name, PURGE};
-use crate::commands::uninstall::object::{Body, Id, Object, is_ready};
+use crate::commands::uninstall::object::{Body, Id, Object};
+use crate::kubernetes::pod::is_ready;
 use berthctl_common::error::Error;
 
 static CHART: LazyLock<Chart> = LazyLock::new(|| Chart::load().expect("valid"));

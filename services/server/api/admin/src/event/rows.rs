@@ -1,6 +1,6 @@
 //! Describes each kind of ledger row in a short sentence, for the history.
 
-use berth_domain::id::NodeId;
+use berth_domain::id::{ClaimName, NodeId};
 use berth_domain::row::{
     Acknowledgement, BgpPeer, BlockState, ClaimTemplate, Egress, Identity, Job, Member, Node,
     NodePool, PodNetworking, PortBlock, Quota, Recovery, Reporter, ReporterKind, Revocation,
@@ -114,7 +114,7 @@ pub(super) fn pod_networking(row: &PodNetworking) -> String {
 
 /// Returns a claim's name as users type it. The cluster `default` is left out, because it looks
 /// like a namespace.
-pub(super) fn claim_name(name: &berth_domain::id::ClaimName) -> String {
+pub(super) fn claim_name(name: &ClaimName) -> String {
     let name = name.to_string();
     name.strip_prefix("default/").unwrap_or(&name).to_owned()
 }

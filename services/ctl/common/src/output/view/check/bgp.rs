@@ -1,7 +1,17 @@
 //! Summarizes the BGP sessions in one line of the output of `berthctl check`.
 
 use berth_proto::v1;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+
+use crate::variant;
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+enum CountedState {
+    Established,
+    /// The node's agent has not reported the session. [`v1::BgpState::Unknown`] would also count a
+    /// state that a later release adds.
+    Unknown,
+}
 
 /// The number of BGP sessions that the nodes should have, and how many are in each state.
 #[derive(Debug, Serialize)]
@@ -15,17 +25,17 @@ pub struct BgpSessions {
 impl BgpSessions {
     /// Counts the sessions in `answer`. Returns `None` if the cluster has no BGP peer.
     pub fn count(answer: &v1::ListBgpPeersResponse) -> Option<Self> {
-        let count = |state: &str| {
+        let count = |state: CountedState| {
             answer
                 .sessions
                 .iter()
-                .filter(|session| session.state == state)
+                .filter(|session| variant(&session.state) == Some(state))
                 .count()
         };
         (!answer.peers.is_empty()).then(|| Self {
             total: answer.sessions.len(),
-            established: count("Established"),
-            unknown: count("Unknown"),
+            established: count(CountedState::Established),
+            unknown: count(CountedState::Unknown),
         })
     }
 

@@ -62,7 +62,7 @@ impl Observations {
         let state = RaftState {
             member: status.member_id,
             term: status.term,
-            leads: status.role == "leader",
+            leads: status.role() == v1::RaftRole::Leader,
             revision: status.revision,
         };
         self.raft_states.insert(endpoint.to_owned(), state);

@@ -24,22 +24,29 @@ pub struct Repair {
     /// A description of the inconsistency and of its repair.
     #[serde(flatten)]
     pub finding: v1::Finding,
-    /// The state of the repair: "planned", "done" or "refused".
-    pub state: &'static str,
+    state: State,
     /// The server's error message, if it refused the repair.
     pub reason: Option<String>,
     /// The ledger revision at which the repair was applied, if it was.
     pub revision: Option<u64>,
 }
 
-// === impl Mended ===
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    Planned,
+    Done,
+    Refused,
+}
+
+// === impl Repair ===
 
 impl Repair {
     /// Creates a repair that has not been attempted yet.
     pub fn planned(finding: v1::Finding) -> Self {
         Self {
             finding,
-            state: "planned",
+            state: State::Planned,
             reason: None,
             revision: None,
         }
@@ -47,20 +54,21 @@ impl Repair {
 
     /// Marks the repair as applied at `revision`.
     pub fn done(&mut self, revision: u64) {
-        self.state = "done";
+        self.state = State::Done;
         self.revision = Some(revision);
     }
 
     /// Marks the repair as refused by the server, for the reason `why`.
     pub fn refused(&mut self, why: String) {
-        self.state = "refused";
+        self.state = State::Refused;
         self.reason = Some(why);
     }
 
     fn row(&self) -> Vec<String> {
-        let state = match &self.reason {
-            Some(reason) => format!("{}: {reason}", self.state),
-            None => self.state.to_owned(),
+        let state = match self.state {
+            State::Planned => "planned".to_owned(),
+            State::Done => "done".to_owned(),
+            State::Refused => format!("refused: {}", self.reason.as_deref().unwrap_or_default()),
         };
         vec![
             self.finding.rule.clone(),
@@ -100,6 +108,6 @@ impl Document for Repairs {
     fn is_success(&self) -> bool {
         self.findings
             .iter()
-            .all(|finding| finding.state != "refused")
+            .all(|finding| finding.state != State::Refused)
     }
 }

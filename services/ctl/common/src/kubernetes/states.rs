@@ -1,0 +1,34 @@
+//! The states of Kubernetes objects that berthctl branches on. Parse them with
+//! [`variant`](crate::variant()).
+
+use serde::Deserialize;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum PodPhase {
+    Pending,
+    Running,
+    Succeeded,
+    Failed,
+}
+
+impl PodPhase {
+    /// Returns true if all of the pod's containers have ended, so that it has no address any more.
+    pub fn is_finished(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Failed)
+    }
+}
+
+/// The type of a condition of a pod, a node or a certificate request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum ConditionType {
+    Ready,
+    PodScheduled,
+    Approved,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum ConditionStatus {
+    True,
+    False,
+    Unknown,
+}
