@@ -294,6 +294,16 @@ impl Action {
 
     /// Returns true if the action only reads, and changes nothing in the cloud.
     pub fn is_read_only(self) -> bool {
-        self.name().starts_with("Describe") || self == Self::ListVSwitchCidrReservations
+        matches!(
+            self,
+            Self::DescribeNetworkInterfaces
+                | Self::DescribeNetworkInterfaceAttribute
+                | Self::DescribeInstanceTypes
+                | Self::DescribeInstances
+                | Self::DescribeSecurityGroups
+                | Self::DescribeAccountAttributes
+                | Self::DescribeVSwitches
+                | Self::ListVSwitchCidrReservations
+        )
     }
 }

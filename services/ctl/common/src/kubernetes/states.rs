@@ -1,4 +1,4 @@
-//! The states of Kubernetes objects that berthctl branches on. Parse them with
+//! The states and kinds of Kubernetes objects that berthctl branches on. Parse them with
 //! [`variant`](crate::variant()).
 
 use serde::Deserialize;
@@ -31,4 +31,18 @@ pub enum ConditionStatus {
     True,
     False,
     Unknown,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum EventType {
+    Normal,
+    Warning,
+}
+
+/// The kind of subject to which a binding grants its role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum SubjectKind {
+    ServiceAccount,
+    User,
+    Group,
 }

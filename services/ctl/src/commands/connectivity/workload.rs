@@ -14,7 +14,8 @@ use crate::kubernetes::node::Node;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::{address, items, pod_phase, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
-use berthctl_common::kubernetes::states::PodPhase;
+use berthctl_common::kubernetes::states::{EventType, PodPhase};
+use berthctl_common::variant;
 
 const NAME: &str = "berth-connectivity";
 /// The interval between checks of whether the test pods have started.
@@ -258,7 +259,9 @@ impl Workload {
                 },
             }],
         });
-        self.object("Pod", pod.name(), json!({"spec": spec}))
+        let mut object = self.object("Pod", pod.name(), json!({"spec": spec}));
+        object["metadata"]["labels"] = json!({"app": pod.name()});
+        object
     }
 
     fn service(&self, pod: Pod) -> Value {
@@ -275,9 +278,6 @@ impl Workload {
         body["apiVersion"] = json!("v1");
         body["kind"] = json!(kind);
         body["metadata"] = json!({"name": name, "namespace": self.namespace});
-        if kind == "Pod" {
-            body["metadata"]["labels"] = json!({"app": name});
-        }
         body
     }
 
@@ -313,7 +313,8 @@ impl Workload {
     fn not_started(&self, pod: &Value) -> Error {
         let events = self.get("events").unwrap_or_default();
         let is_pod_warning = |event: &&Value| {
-            event["type"] == "Warning" && event["involvedObject"]["name"] == pod["metadata"]["name"]
+            variant(text(&event["type"])) == Some(EventType::Warning)
+                && event["involvedObject"]["name"] == pod["metadata"]["name"]
         };
         let warning = items(&events["items"]).filter(is_pod_warning).last();
         let why = warning.map_or("Kubernetes gives no reason", |event| {

@@ -16,6 +16,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 use super::helm;
 use super::names::{ACCOUNT, CLEAN_UP, CLUSTER_ROLE, Name, Part, ROLE};
 use super::object::{Body, COMPONENT_LABEL, Id, NAME_LABEL, Object, Texts};
+use berthctl_common::kubernetes::states::SubjectKind;
+use berthctl_common::variant;
 
 /// The annotation in which the chart states the highest cluster version that its release supports.
 pub const VERSION_ANNOTATION: &str = "berth.io/max-cluster-version";
@@ -226,7 +228,7 @@ fn references(object: &Object) -> BTreeSet<Id> {
         Body::Binding { role, subjects } if role.name == object.id.name => {
             let accounts = subjects
                 .iter()
-                .filter(|subject| subject.kind == "ServiceAccount")
+                .filter(|subject| variant(&subject.kind) == Some(SubjectKind::ServiceAccount))
                 .map(|subject| id(&subject.namespace, ACCOUNT, &subject.name));
             let kind = if here.is_some() { ROLE } else { CLUSTER_ROLE };
             accounts.chain([id(here, kind, &role.name)]).collect()
