@@ -234,15 +234,13 @@ groups:
           description: "Compare `kubectl --namespace berth get pods` with Prometheus's targets. If one of three servers is down, the next failure stops new pods."
 
       - alert: BerthMemberSilent
-        # The second line serves leaders of earlier releases, which export no names.
         expr: |
-          (max by (job, member, server) (berth_raft_member_name * ignoring (server) group_left berth_raft_member_active)
-            or on (job, member) max by (job, member) (berth_raft_member_active)) == 0
+          max by (job, member, server) (berth_raft_member_name * ignoring (server) group_left berth_raft_member_active) == 0
             unless on (job) sum by (job) (berth_open_findings{alert="BerthMemberSilent"}) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Berth server {{ or $labels.server $labels.member }} is not responding to the leader."
+          summary: "Berth server {{ $labels.server }} is not responding to the leader."
           description: "Find it in `berthctl member list`, then start or replace it."
 
       - alert: BerthMemberBehind

@@ -1,4 +1,4 @@
-{{/* The subnets' keys that older operators do not apply, as text; empty if no subnet has one. */}}
+{{/* The subnets' keys for traffic with outside hosts, as text; empty if no subnet has one. A change restarts the operator. */}}
 {{- define "berth.outside" }}
 {{- range $subnet := .Values.subnets }}
   {{- with pick $subnet "masquerade" "masqueradeExempt" "announce" "interface" "routers" "autoAssign" }}{{ $subnet.name | default "pods" }}{{ toJson . }}{{ end }}

@@ -14,9 +14,18 @@
 berth.io/max-cluster-version: {{ include "berth.maxClusterVersion" . | quote }}
 {{- end }}
 
+{{/* Fails if the running servers come from a chart before 0.9.0. Such a chart states no cluster version. */}}
+{{- define "berth.checkUpgrade" }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "berth" }}
+  {{- if not (dig "spec" "template" "metadata" "annotations" "berth.io/max-cluster-version" "" .) }}
+    {{- fail "this cluster runs a release of Berth before 0.9.0; upgrade to 0.9.0 first, then to this release" }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/*
-Lets that policy notice when Helm 3 repeats a refused rollback to a release before 0.9.0. Helm 3 then sets the older image, but removes
-no annotation. It does replace the list of tolerations as a whole, so this one goes. No node has such a taint.
+The policy that 0.9.0 has installed takes the removal of this toleration for a rollback, and would refuse the upgrade.
+No node has such a taint. The toleration can go once 0.9.0 can no longer upgrade directly.
 */}}
 {{- define "berth.versionToleration" -}}
 - {key: berth.io/rollback-guard, operator: Exists, effect: NoSchedule}

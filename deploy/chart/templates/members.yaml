@@ -2,9 +2,7 @@
 {{- $namespace := .Release.Namespace }}
 {{- $name := printf "%s-members.%s" .Release.Name $namespace }}
 {{- $refusal := printf "this number of replicas would stop a server that is a member of the Berth cluster. %s" (include "berth.shrinkSteps" .) }}
-{{- /* Releases before 0.6.0 kept no record, and only their voters were ready. */}}
-{{- $needed := lookup "v1" "ConfigMap" $namespace "berth-members" | dig "data" "minReplicas" "" }}
-{{- $needed = $needed | default (lookup "apps/v1" "StatefulSet" $namespace "berth" | dig "status" "readyReplicas" 0) }}
+{{- $needed := lookup "v1" "ConfigMap" $namespace "berth-members" | dig "data" "minReplicas" 0 }}
 {{- if lt (int .Values.replicas) (int $needed) }}
   {{- fail $refusal }}
 {{- end }}

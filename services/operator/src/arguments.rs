@@ -1,7 +1,6 @@
 //! Defines the command line. Flags can also be set by environment variables, which are easier to
 //! change in a pod's manifest.
 
-use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -179,16 +178,6 @@ pub enum Command {
     /// Make the node's machine ID and cgroups available in the container, then run berth-agent. The
     /// node's /etc and /sys/fs must be mounted below /host
     RunAgent(DataPath),
-    /// Mount a BPF file system on the host if it has none, mount cgroup v2 at /host/cgroup, then
-    /// run a program. Used by version 0.4.0 of the Helm chart. The host's /sys/fs must be mounted
-    /// at /host/sys/fs
-    MountBpf {
-        /// The program to run, such as berth-agent
-        program: OsString,
-        /// Arguments for the program
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<OsString>,
-    },
     /// Wait for a condition; used by the hooks of `helm uninstall`
     #[command(subcommand)]
     Wait(Awaited),
@@ -244,8 +233,7 @@ pub struct Chart {
     /// date. Takes effect only if scheduling is turned on in the --network ConfigMap
     #[arg(long, env = "BERTH_ADMISSION_LISTEN", value_name = "ADDRESS", requires_all = ["network", "authority_for"])]
     pub admission_listen: Option<SocketAddr>,
-    /// Provision volumes for StorageClasses with the provisioner berth.io/host-path, in this
-    /// directory on the nodes
+    /// With --servers, provision the servers' volumes in this directory on the nodes
     #[arg(long, env = "BERTH_VOLUMES", value_name = "FOLDER")]
     pub volumes: Option<PathBuf>,
     /// Manage the server pods that match this label selector. The operator publishes their

@@ -44,7 +44,7 @@ pub enum Error {
         "cannot remove Berth's finalizer from some of its custom resources (run this command again)"
     )]
     Finalizers(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// `run-agent` or `mount-bpf` could not exec its program.
+    /// `run-agent` could not exec the agent.
     #[error(transparent)]
     Program(#[from] berth_operator_node::data_path::ExecError),
     /// `install` or `survey` lacks the privileges to access the node.

@@ -55,9 +55,6 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
         }
         Some(Command::PrepareNode(_)) => Ok(()),
         Some(Command::RunAgent(options)) => Err(data_path::run_agent(options).into()),
-        Some(Command::MountBpf { program, arguments }) => {
-            Err(data_path::mount_and_run(program, arguments).into())
-        }
         Some(Command::Wait(awaited)) => runtime.block_on(uninstall::wait(arguments, awaited)),
         Some(Command::Credentials(options)) => {
             runtime.block_on(credentials::run(arguments, options))

@@ -42,8 +42,8 @@ pub trait Object: Clone + DeserializeOwned + Send + 'static {
     const TYPE: (&str, &str);
     /// The API path that lists these objects across all namespaces.
     const PATH: &str;
-    /// True if the operator continues without this kind when RBAC forbids listing it. The roles of
-    /// older releases lack that permission for some kinds.
+    /// True if the operator continues without this kind when RBAC forbids listing it. An
+    /// administrator may leave such a kind out of the operator's role.
     const IS_OPTIONAL: bool = false;
 
     /// Returns the API path to list and watch. Kinds that share one `PATH` override this.

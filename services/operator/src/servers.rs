@@ -45,25 +45,18 @@ use controller::Controller;
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Runs the task without which Berth's servers cannot start. The task must therefore never call the
-/// servers. With `--servers`, it publishes the servers' addresses. With only `--volumes`, it
-/// provisions their volumes.
+/// servers. With `--servers`, it publishes the servers' addresses.
 pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runner) -> Infallible {
+    let Some(selector) = &arguments.chart.servers else {
+        return pending().await;
+    };
     let apis = &Apis::new(arguments, kubernetes);
-    match &arguments.chart.servers {
-        Some(selector) => {
-            let pods = follow_pods(apis, runner, selector);
-            let publisher = hosts::Publisher::new(apis, arguments.chart.collector_service.clone());
-            let task = runner.task("publish the servers' addresses");
-            let task = task.on(pods.changes()).at_most_every(DEBOUNCE);
-            task.run(async || publisher.reconcile(&pods.list().await?).await)
-                .await
-        }
-        None if apis.volumes_folder.is_some() => {
-            let task = runner.task("provision the servers' volumes");
-            task.run(async || volumes::provision_all(apis).await).await
-        }
-        None => pending().await,
-    }
+    let pods = follow_pods(apis, runner, selector);
+    let publisher = hosts::Publisher::new(apis, arguments.chart.collector_service.clone());
+    let task = runner.task("publish the servers' addresses");
+    let task = task.on(pods.changes()).at_most_every(DEBOUNCE);
+    task.run(async || publisher.reconcile(&pods.list().await?).await)
+        .await
 }
 
 /// Runs the two tasks that call Berth's servers. One manages the servers, and the other copies the

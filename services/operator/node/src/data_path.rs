@@ -6,7 +6,7 @@ mod prepare;
 
 use clap::Args;
 
-pub use mounts::{ExecError, mount_and_run, run_agent};
+pub use mounts::{ExecError, run_agent};
 pub use prepare::prepare_node;
 
 /// The agent's options that determine which data path it uses.

@@ -145,8 +145,8 @@ impl Spec for IpClaim {
         at.berth.extend_claim(request).await.map(drop)
     }
 
-    fn is_incomplete(&self, row: &Row) -> bool {
-        self.egress.iter().any(|egress| egress.is_incomplete(row))
+    fn is_suspended(&self, row: &Row) -> bool {
+        self.egress.is_some() && egress::is_suspended(row)
     }
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {

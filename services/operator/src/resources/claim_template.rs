@@ -117,12 +117,6 @@ impl Spec for IpClaimTemplate {
         Ok(())
     }
 
-    fn is_incomplete(&self, row: &Row) -> bool {
-        let has_labels = matches!(self.pod_labels(), Ok(Some(text)) if !text.is_empty());
-        !self.addresses.is_empty() && row.settings["addresses"].is_null()
-            || has_labels && row.settings["podSelector"].is_null()
-    }
-
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
         let change = at.change();
         let name = self.name(at);

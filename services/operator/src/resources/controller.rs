@@ -218,7 +218,7 @@ impl<'a, S: Spec> Controller<'a, S> {
         let is_lost = at.is_owner && row.is_none();
         let has_same_inputs = row
             .iter()
-            .all(|row| row.status[INPUTS] == at.status[INPUTS] && !spec.is_incomplete(row));
+            .all(|row| row.status[INPUTS] == at.status[INPUTS] && !spec.is_suspended(row));
         let is_unchanged = !is_lost
             && has_same_inputs
             && is_observed(object)

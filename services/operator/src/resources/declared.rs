@@ -40,8 +40,7 @@ fn state(object: &DynamicObject) -> DeclaredState {
     }
 }
 
-/// Wraps the report in a `WorkloadFact`. It has no message type of its own, because older servers
-/// would reject a type that they do not know.
+/// Wraps the report in a `WorkloadFact`, which is the message that the API defines for it.
 fn report(kind: &str, name: Name, fact: Option<DeclaredFact>) -> Report {
     Report::Workload(WorkloadFact {
         namespace: name.namespace,

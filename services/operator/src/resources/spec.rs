@@ -65,10 +65,8 @@ pub(super) trait Spec: DeserializeOwned {
     /// idempotent.
     async fn put(&self, at: &Target, before: Option<&Row>) -> Result<(), Problem>;
 
-    /// Returns true if a part of the spec is missing from the ledger row, so that the object must
-    /// be applied again. This happens if the row was written while the cluster version was too old
-    /// to store that part.
-    fn is_incomplete(&self, _row: &Row) -> bool {
+    /// Returns true if the servers have suspended the row until its object is applied again.
+    fn is_suspended(&self, _row: &Row) -> bool {
         false
     }
 

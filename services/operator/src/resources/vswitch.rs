@@ -7,7 +7,7 @@ use berth_address::{AddressRange, NetworkKind, Subnet, merge, parse};
 use berth_client::Error;
 use berth_proto::FieldMask;
 use berth_proto::v1::{
-    self, CreateVSwitchRequest, DeleteVSwitchRequest, GetVSwitchRequest, RefusalCode,
+    self, CreateVSwitchRequest, DeleteVSwitchRequest, Fencing, GetVSwitchRequest,
     SetNamespacesRequest, SetVSwitchRequest,
 };
 use serde::Deserialize;
@@ -54,13 +54,6 @@ impl Spec for VSwitch {
         let bound = row.counts.iter().map(|family| &family.bound);
         let used = bound.filter_map(|text| text.parse::<u64>().ok()).max();
         let used = used.unwrap_or_default();
-        let counts = row.counts.into_iter().next().unwrap_or_default();
-        // Older servers do not report `available`, so fall back to their count of free addresses.
-        let free = if row.available.is_empty() {
-            counts.free
-        } else {
-            row.available
-        };
         let outside = row.outside.unwrap_or_default();
         // The servers warn if fencing `overlay` cannot move a vSwitch's addresses. A range that is
         // set aside for outside hosts has that mode only as a default, so nothing is wrong with it.
@@ -77,7 +70,7 @@ impl Spec for VSwitch {
                 "cooling": format!("{}ms", row.cooling_ms), "fencing": row.fencing, "namespaces": row.namespaces,
                 "autoAssign": row.auto_assign,
             }),
-            status: json!({"zone": row.zone, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr, "used": used.to_string(), "free": free}),
+            status: json!({"zone": row.zone, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr, "used": used.to_string(), "free": row.available}),
             is_used: used > 0,
             warnings,
             unservable: None,
@@ -127,46 +120,19 @@ impl VSwitch {
         !self.cloud_id.is_empty() && matches!(self.zone.as_str(), "" | "default")
     }
 
-    async fn create(&self, at: &Target<'_>, request: CreateVSwitchRequest) -> Result<(), Problem> {
-        let created = self.create_with_default_fencing(at, &request).await?;
-        self.set_namespaces(at).await?;
-        // During an upgrade, the leading server may be too old to know `auto_assign` or `outside`.
-        // It ignores them silently when it creates a vSwitch. So send them again as an update,
-        // which an old server refuses with an error that the user can see.
-        let lacks_auto_assign = self.auto_assign.is_some() && created.auto_assign.is_none();
-        if lacks_auto_assign || request.outside.is_some() && created.outside.is_none() {
-            at.berth.set_vswitch(self.to_set(at, request)).await?;
-        }
-        Ok(())
-    }
-
-    /// Creates the vSwitch, and chooses a default for its `fencing` field if Berth was installed
-    /// with Helm.
-    ///
-    /// A vSwitch with neither a cloud id nor a fencing mode gets the mode `overlay`. If the servers
-    /// or the cluster version are too old for that mode, the vSwitch is created without it. This
-    /// cannot happen in a new cluster, which accepts no commands until its version has been set.
-    ///
-    /// The default is not written into the object, so an upgrade never changes an existing vSwitch.
-    async fn create_with_default_fencing(
+    /// Creates the vSwitch. If Berth was installed with Helm, a vSwitch with neither a cloud id nor
+    /// a fencing mode gets the mode `overlay`. That default is not written into the object, so an
+    /// upgrade never changes an existing vSwitch.
+    async fn create(
         &self,
         at: &Target<'_>,
-        request: &CreateVSwitchRequest,
-    ) -> Result<v1::VSwitch, Error> {
+        mut request: CreateVSwitchRequest,
+    ) -> Result<(), Problem> {
         if at.has_chart && self.fencing.is_empty() && self.cloud_id.is_empty() {
-            let fenced = CreateVSwitchRequest {
-                change: at.change(),
-                fencing: "overlay".into(),
-                ..request.clone()
-            };
-            match at.berth.create_vswitch(fenced).await {
-                Err(Error::Refused(refusal))
-                    if refusal.code() == RefusalCode::ClusterVersion
-                        || refusal.field == "fencing" => {}
-                outcome => return outcome,
-            }
+            request.fencing = Fencing::Overlay.into();
         }
-        at.berth.create_vswitch(request.clone()).await
+        at.berth.create_vswitch(request).await?;
+        self.set_namespaces(at).await
     }
 
     async fn set_namespaces(&self, at: &Target<'_>) -> Result<(), Problem> {
@@ -242,7 +208,11 @@ impl VSwitch {
     }
 
     fn to_create(&self, at: &Target) -> Result<CreateVSwitchRequest, Problem> {
-        let is_routed = self.cloud_id.is_empty();
+        let network_kind = if self.cloud_id.is_empty() {
+            v1::NetworkKind::Routed
+        } else {
+            v1::NetworkKind::Vpc
+        };
         Ok(CreateVSwitchRequest {
             change: at.change(),
             name: self.name(at),
@@ -260,7 +230,7 @@ impl VSwitch {
             // default".
             cooling_ms: milliseconds("cooling", self.cooling.as_deref())?
                 .max(self.cooling.is_some().into()),
-            network_kind: if is_routed { "routed" } else { "vpc" }.to_owned(),
+            network_kind: network_kind.into(),
             cloud_id: self.cloud_id.clone(),
             fencing: self.fencing.to_lowercase(),
             outside: self.outside.message(at.status),

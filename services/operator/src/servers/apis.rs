@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::arguments::Arguments;
 use crate::events::{warn_once, warning};
-use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND, with_timeout};
+use crate::failure::{CONFLICT, Failure, NOT_FOUND, with_timeout};
 
 /// The Kubernetes API clients that the tasks for managing the servers share.
 pub struct Apis {
@@ -72,24 +72,10 @@ impl Apis {
             .pop())
     }
 
-    /// Fetches the named object. Returns `None` if it does not exist, or if RBAC forbids reading
-    /// it. The latter happens when the operator runs with the role of an earlier release.
-    pub async fn get_if_allowed<K>(&self, api: &Api<K>, name: &str) -> Result<Option<K>, Failure>
-    where
-        K: Clone + Debug + DeserializeOwned,
-    {
-        match with_timeout(api.get_opt(name)).await {
-            Err(failure) if failure.has_status(FORBIDDEN) => Ok(None),
-            found => found,
-        }
-    }
-
     /// Fetches the named ConfigMap, or returns an empty one.
     pub async fn map(&self, name: &str) -> Result<ConfigMap, Failure> {
-        Ok(self
-            .get_if_allowed(&self.maps, name)
-            .await?
-            .unwrap_or_default())
+        let found = with_timeout(self.maps.get_opt(name)).await?;
+        Ok(found.unwrap_or_default())
     }
 
     /// Logs a message about the servers, and records it as a warning event on the given object.

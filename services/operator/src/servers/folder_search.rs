@@ -19,7 +19,6 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{ListParams, PostParams};
 use kube::{Api, Resource, ResourceExt};
-use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -29,22 +28,20 @@ use super::hosts::CONFIG_MAP;
 use crate::arguments::Arguments;
 use crate::cluster;
 use crate::events::{event_metadata, warning};
-use crate::failure::{CONFLICT, FORBIDDEN, Failure, with_timeout};
+use crate::failure::{CONFLICT, Failure, with_timeout};
 use crate::runner::{Runner, TaskError};
 
 /// The label and annotation key that the operator uses to ask the nodes for their server data
 /// folders.
 ///
 /// To send a query, the operator sets this annotation on the ConfigMap berth-hosts to a query id. A
-/// node responds by creating a Kubernetes event, which uses the key twice. The event's label holds
-/// the query id, and the event's annotation holds the node's folders.
+/// node responds by creating a Kubernetes event that has the query id in this label.
 const SURVEY: &str = "berth.io/disk-survey";
 /// An annotation that the operator sets on the ConfigMap berth-hosts when it asks the nodes for
 /// their server data folders. A node that is listed here must respond even if it has no folders.
 const NAMED: &str = "berth.io/disk-survey-nodes";
 /// The annotation that holds a node's whole report about its disk. The node sets it on the
-/// Kubernetes event that answers the operator's query. Release 0.8.0 does not know this annotation,
-/// and uses only the list of folders in `berth.io/disk-survey`.
+/// Kubernetes event that answers the operator's query.
 const REPORT: &str = "berth.io/disk-report";
 /// A prefix for the query id, which asks each node to also check whether its agent can reach a raft
 /// leader. The operator adds the prefix only if it has not reached a leader at any time since its
@@ -149,11 +146,8 @@ impl Survey {
 
     async fn read(&self, apis: &Apis) -> Result<Reports, Failure> {
         let labelled = ListParams::default().labels(&format!("{SURVEY}={}", self.id));
-        let mut events = match with_timeout(apis.namespaced::<Event>().list(&labelled)).await {
-            // The operator's role in charts before 0.8.0 does not allow listing events.
-            Err(failure) if failure.has_status(FORBIDDEN) => return Ok(Reports::new()),
-            events => events?.items,
-        };
+        let listed = with_timeout(apis.namespaced::<Event>().list(&labelled)).await?;
+        let mut events = listed.items;
         events.sort_by_key(|event| event.event_time.as_ref().map(|time| time.0));
         Ok(events.iter().filter_map(report_in).collect())
     }
@@ -164,23 +158,9 @@ fn report_in(event: &Event) -> Option<(String, Report)> {
     // The annotation is a JSON map from a node's name to its report. An admission policy checks
     // only that the first key is the sender's node. So reject a map with more keys, which could
     // hold forged reports for other nodes.
-    fn only_entry<T: DeserializeOwned>(text: &str) -> Option<(String, T)> {
-        let mut all: BTreeMap<String, T> = serde_json::from_str(text).ok()?;
-        all.pop_first().filter(|_| all.is_empty())
-    }
-    let (node, mut report) = match event.annotations().get(REPORT) {
-        Some(text) => only_entry(text)?,
-        None => {
-            let (node, folders) = only_entry::<Vec<Folder>>(event.annotations().get(SURVEY)?)?;
-            (
-                node,
-                Report {
-                    folders,
-                    ..Report::default()
-                },
-            )
-        }
-    };
+    let text = event.annotations().get(REPORT)?;
+    let mut reports: Reports = serde_json::from_str(text).ok()?;
+    let (node, mut report) = reports.pop_first().filter(|_| reports.is_empty())?;
     // Keep only valid volume names, because a name becomes part of a PersistentVolume's host path.
     report
         .folders
@@ -270,10 +250,8 @@ pub async fn answer(
             (id, has_news.then(berth_client::request_id)),
         );
         event.labels_mut().insert(SURVEY.to_owned(), id.clone());
-        event.annotations_mut().extend([
-            (SURVEY.to_owned(), json!({node: report.folders}).to_string()),
-            (REPORT.to_owned(), json!({node: report}).to_string()),
-        ]);
+        let reports = json!({node: report}).to_string();
+        event.annotations_mut().insert(REPORT.to_owned(), reports);
         let events =
             Api::default_namespaced(cluster::client(arguments.kubeconfig.as_deref()).await?);
         match with_timeout(events.create(&PostParams::default(), &event)).await {

@@ -63,7 +63,7 @@ impl Objects {
             let claim = with_timeout(apis.claims.get_opt(&format!("data-{server}"))).await?;
             claims.extend(claim.map(|claim| (server.to_owned(), claim)));
         }
-        let budget = apis.get_if_allowed(&apis.namespaced(), OPERATOR).await?;
+        let budget = with_timeout(apis.namespaced().get_opt(OPERATOR)).await?;
         Ok(Some(Self {
             set,
             pods: pods.into_iter().map(|pod| (pod.name_any(), pod)).collect(),

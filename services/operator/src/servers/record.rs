@@ -49,17 +49,12 @@ pub async fn write(apis: &Apis, mut map: ConfigMap, record: &Record) -> Result<(
     let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(" ");
     // The operator reads the whole record from the key `RECORD`. The key `uid` lets `read` detect
     // that the ConfigMap was restored from a backup. The other keys repeat parts of the record for
-    // people, for the chart's admission policy, and for earlier releases.
+    // people and for the chart's admission policy.
     let data = [
         (RECORD, json!(record).to_string()),
         ("voters", joined(&record.voters)),
         ("learners", joined(&record.learners)),
         ("minReplicas", record.min_replicas().to_string()),
-        (
-            "bootstrapClaim",
-            record.bootstrap_claim.clone().unwrap_or_default(),
-        ),
-        ("retiring", joined(&record.retiring)),
         ("uid", map.uid().unwrap_or_default()),
     ];
     map.data = Some(data.map(|(key, value)| (key.to_owned(), value)).into());
@@ -81,8 +76,8 @@ pub async fn publish(apis: &Apis, record: &Record) -> Result<(), Failure> {
 
 /// Returns who is rebuilding the cluster: nobody, the operator, or a person with berthctl.
 ///
-/// Earlier releases of berthctl do not take the lock in `map`. But berthctl records its progress in
-/// an annotation on the StatefulSet, so this function checks that annotation too.
+/// berthctl also records its progress in an annotation on the StatefulSet. Recent progress counts as
+/// a person's lock, whatever `map` says.
 pub fn read_lock(map: &ConfigMap, set: &StatefulSet) -> Lock {
     let is_recent = |text: &&String| {
         let progress: Value = serde_json::from_str(text).unwrap_or_default();
@@ -105,11 +100,10 @@ pub fn read_lock(map: &ConfigMap, set: &StatefulSet) -> Lock {
 
 /// Takes the lock for `order`. Fails if another client has taken it since `map` was read.
 pub async fn lock(apis: &Apis, mut map: ConfigMap, order: &Order) -> Result<(), Failure> {
-    let mut order = json!(order);
-    // Release 0.8.0 needs these two fields to finish the rebuild, in case Berth is rolled back.
-    order["isBuilt"] = false.into();
-    order["outdatedClaims"] = json!([]);
-    let data = [(HOLDER, OPERATOR.to_owned()), (ORDER, order.to_string())];
+    let data = [
+        (HOLDER, OPERATOR.to_owned()),
+        (ORDER, json!(order).to_string()),
+    ];
     map.data = Some(data.map(|(key, value)| (key.to_owned(), value)).into());
     save(&apis.maps, LOCK, map).await.map(drop)
 }

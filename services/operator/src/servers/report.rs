@@ -91,9 +91,8 @@ pub async fn publish(
         return Ok(());
     }
     match save(&apis.maps, CONFIG_MAP, map).await {
-        // Ignore a conflict, which has two possible causes. berthctl may have changed the ConfigMap
-        // meanwhile. Or the operator has the RBAC role of an earlier release, which forbids reading
-        // the ConfigMap. The ConfigMap then looks missing, and the attempt to create it fails.
+        // A conflict means that berthctl has changed the ConfigMap meanwhile. The next round reads it
+        // again.
         Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
         _ => Ok(()),
     }

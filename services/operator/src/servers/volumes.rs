@@ -14,13 +14,12 @@ use serde_json::json;
 
 use super::apis::{Apis, delete};
 use super::nodes::{self, HOSTNAME};
-use crate::failure::{FORBIDDEN, Failure, with_timeout};
+use crate::failure::{Failure, with_timeout};
 use crate::runner::TaskError;
 
 /// The provisioner of the StorageClass whose volumes the operator creates as folders on the nodes.
 const PROVISIONER: &str = "berth.io/host-path";
-/// The PVC annotations in which Kubernetes names the responsible provisioner and the selected node.
-const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
+/// The PVC annotation in which the scheduler names the node that it has selected.
 const NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// Returns the name of an empty folder for this PVC. A PVC that is created again has a new uid, and
@@ -52,35 +51,6 @@ pub async fn provision(
         }
     }
     Ok(())
-}
-
-/// Gives each waiting PVC an empty folder on the node that the scheduler has chosen.
-///
-/// Charts before 0.6.0 run the operator without the flag `--servers`. This function is then the
-/// operator's only work for the servers.
-pub async fn provision_all(apis: &Apis) -> Result<(), TaskError> {
-    for claim in with_timeout(apis.claims.list(&ListParams::default())).await? {
-        if let Some(node) = requested_node(&claim) {
-            let named = ListParams::default().fields(&format!("metadata.name={node}"));
-            for node in with_timeout(apis.nodes.list(&named)).await? {
-                provision(apis, &claim, &node, &new_folder(&claim)).await?;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Returns the node on which an unbound PVC is waiting for Berth's provisioner to create a volume.
-fn requested_node(claim: &PersistentVolumeClaim) -> Option<&String> {
-    let is_ours = claim
-        .annotations()
-        .get(PROVISIONER_ANNOTATION)
-        .is_some_and(|by| by == PROVISIONER);
-    let is_waiting = volume_name(claim).is_none() && claim.metadata.deletion_timestamp.is_none();
-    claim
-        .annotations()
-        .get(NODE)
-        .filter(|_| is_ours && is_waiting)
 }
 
 fn volume_name(claim: &PersistentVolumeClaim) -> Option<&String> {
@@ -130,10 +100,7 @@ pub async fn list_retained(
     apis: &Apis,
     nodes: &[Arc<Node>],
 ) -> Result<Vec<RetainedVolume>, Failure> {
-    let volumes = match with_timeout(apis.volumes.list(&ListParams::default())).await {
-        Err(failure) if failure.has_status(FORBIDDEN) => return Ok(Vec::new()),
-        listed => listed?,
-    };
+    let volumes = with_timeout(apis.volumes.list(&ListParams::default())).await?;
     let describe = |volume: &PersistentVolume| {
         let claim = volume.spec.as_ref()?.claim_ref.as_ref()?.name.as_ref()?;
         let was_a_servers =

@@ -1,9 +1,8 @@
-//! Implements `berth-operator run-agent` and `mount-bpf`. Both run in the agent's container. They
-//! set up files and mounts that a Kubernetes volume cannot provide, and then exec the agent.
+//! Implements `berth-operator run-agent`, which runs in the agent's container. It sets up files and
+//! mounts that a Kubernetes volume cannot provide, and then execs the agent.
 
-use std::ffi::OsString;
 use std::os::unix::process::{CommandExt, parent_id};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
@@ -13,9 +12,6 @@ use tracing::warn;
 use super::DataPath;
 
 const HOST_MACHINE_ID: &str = "/host/etc/machine-id";
-/// The path of the host's /sys/fs/bpf in the container. Version 0.4.0 of the Helm chart mounts the
-/// parent folder with bidirectional propagation, so a mount made here also appears on the host.
-const HOST_BPF: &str = "/host/sys/fs/bpf";
 /// The paths at which a host may have mounted cgroup v2. A host with only cgroup v2 uses the first
 /// path, and a host that also has cgroup v1 uses the second.
 const HOST_CGROUPS: [&str; 2] = ["/host/sys/fs/cgroup", "/host/sys/fs/cgroup/unified"];
@@ -26,13 +22,10 @@ const CGROUP_ROOT: &str = "/host/cgroup";
 const BPF_FS_MAGIC: u32 = 0xcafe_4a11;
 const CGROUP2_SUPER_MAGIC: u32 = 0x6367_7270;
 
-/// A program could not be started in place of this process.
+/// The agent could not be started in place of this process.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot run {} (check its name and PATH)", program.display())]
-pub struct ExecError {
-    program: PathBuf,
-    source: io::Error,
-}
+#[error("cannot run berth-agent (check that it is on the PATH)")]
+pub struct ExecError(#[source] io::Error);
 
 /// Prepares the container and execs the agent. Returns only if the exec fails. A failed mount is
 /// just logged, because the agent then falls back to kernel routing and reports the problem.
@@ -40,29 +33,13 @@ pub fn run_agent(data_path: &DataPath) -> ExecError {
     if let Err(error) = copy_machine_id() {
         warn!(%error, "cannot pass the node's /etc/machine-id on to the agent; check that the container's /etc is writable");
     }
-    if data_path.uses_v2() {
-        mount_cgroup_or_warn();
-    }
-    run(Command::new("berth-agent").env("BERTH_AGENT_DATA_PATH", data_path.name()))
-}
-
-/// Mounts a bpffs and cgroup v2, then execs `program`. Version 0.4.0 of the Helm chart uses this
-/// instead of [`run_agent`], because it has no `prepare-node` init container to mount the bpffs.
-pub fn mount_and_run(program: &OsString, arguments: &[OsString]) -> ExecError {
-    if !is_bpf(HOST_BPF)
-        && let Err(error) = mount_bpf(HOST_BPF)
+    if data_path.uses_v2()
+        && let Err(error) = mount_cgroup()
     {
-        warn!(%error, "cannot mount a bpffs; run `mount -t bpf bpf /sys/fs/bpf` on the node, and delete this pod");
+        warn!(%error, "cannot mount cgroup v2; mount it on the node at /sys/fs/cgroup/unified, and delete this pod");
     }
-    mount_cgroup_or_warn();
-    run(Command::new(program).args(arguments))
-}
-
-fn run(command: &mut Command) -> ExecError {
-    ExecError {
-        program: command.get_program().into(),
-        source: command.exec(),
-    }
+    let mut agent = Command::new("berth-agent");
+    ExecError(agent.env("BERTH_AGENT_DATA_PATH", data_path.name()).exec())
 }
 
 /// Copies the node's machine id into the container. If the node has none, the container's file is
@@ -91,12 +68,6 @@ pub(super) fn is_bpf(path: &str) -> bool {
 /// pinned in any earlier mount there.
 pub(super) fn mount_bpf(path: &str) -> io::Result<()> {
     Ok(mount("bpf", path, "bpf", flags(), c"mode=700")?)
-}
-
-fn mount_cgroup_or_warn() {
-    if let Err(error) = mount_cgroup() {
-        warn!(%error, "cannot mount cgroup v2; mount it on the node at /sys/fs/cgroup/unified, and delete this pod");
-    }
 }
 
 /// Mounts cgroup v2 in the container. If the host has already mounted it, this creates a bind mount

@@ -135,7 +135,6 @@ async fn changed_claims(
         if page.revision > request.after_revision + EVENTS_MAX {
             return None;
         }
-        // Old servers send no page token. Return `None` then, so that the caller reads all claims.
-        request.page_token = Some(page.next_page_token).filter(|token| !token.is_empty())?;
+        request.page_token = page.next_page_token;
     }
 }

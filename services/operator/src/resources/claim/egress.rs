@@ -1,9 +1,7 @@
 //! Handles the `egress` field of an `IPClaim`, which declares a source address that the selected
 //! pods share for outgoing connections.
 
-use berth_proto::v1::{
-    ClusterStatusRequest, EgressSpec, EgressStatus, PortBlock, SetEgressClaimRequest,
-};
+use berth_proto::v1::{EgressSpec, EgressStatus, PortBlock, SetEgressClaimRequest};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,8 +13,6 @@ use crate::resources::spec::{Problem, Row, Spec, Target};
 /// The most pod names to list in the object's status, to keep it small. `berthctl claim show` lists
 /// the rest.
 const PODS_MAX: usize = 100;
-/// The lowest cluster version at which the servers store the field `egress.except`.
-const EXCEPT_VERSION: u32 = 12;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -31,44 +27,6 @@ impl Egress {
     /// Returns the pod selector in the text form that `kubectl --selector` accepts.
     pub fn selector(&self) -> Result<String, Problem> {
         Ok(selector_text("egress.podSelector", &self.pod_selector)?.unwrap_or_default())
-    }
-
-    /// Returns true if `except` names at least one host. Items that are empty or contain only
-    /// separators do not count, because the servers ignore them.
-    fn has_exceptions(&self) -> bool {
-        self.except
-            .iter()
-            .any(|item| item.contains(char::is_alphanumeric))
-    }
-
-    /// Returns true if the object must be applied again, for one of these reasons:
-    /// - The claim is suspended, because an earlier namespace of the same name was deleted.
-    /// - This spec has an `except` list, but the ledger's `row` does not. That can happen during an
-    ///   upgrade: an operator of release 0.8.0 applies the object, but ignores this field.
-    pub fn is_incomplete(&self, row: &Row) -> bool {
-        let stored = &row.settings["egress"];
-        stored["suspended"] == true || self.has_exceptions() && stored["except"].is_null()
-    }
-
-    /// Fails if the spec has an `except` list that the servers cannot store yet.
-    ///
-    /// This check runs before the spec is applied. A server of release 0.8.0 would ignore the list,
-    /// and apply the rest of the spec without an error. Traffic to the hosts in `except` would then
-    /// use the egress address too.
-    async fn check_version(&self, at: &Target<'_>) -> Result<(), Problem> {
-        if !self.has_exceptions() {
-            return Ok(());
-        }
-        let status = at.berth.cluster_status(ClusterStatusRequest {}).await?;
-        let current = status.cluster_version;
-        if current < EXCEPT_VERSION {
-            let message = format!(
-                "egress.except needs cluster version {EXCEPT_VERSION}, but the cluster is at {current}, so this spec is not applied yet; \
-                 upgrade all servers to 0.9.0 or later (see `berthctl version show`), or remove the field"
-            );
-            return Err(Problem::new("ClusterVersion", message));
-        }
-        Ok(())
     }
 
     pub async fn put(
@@ -87,7 +45,6 @@ impl Egress {
             );
             return Err(Problem::new("Conflict", message));
         }
-        self.check_version(at).await?;
         let request = SetEgressClaimRequest {
             change: at.change(),
             name: claim.name(at),
@@ -105,6 +62,12 @@ impl Egress {
     }
 }
 
+/// Returns true if `row` is an egress claim that is suspended, because an earlier namespace of the
+/// same name was deleted.
+pub fn is_suspended(row: &Row) -> bool {
+    row.settings["egress"]["suspended"] == true
+}
+
 /// Adds an egress claim's settings and current state to `row`, from which the IPClaim's status is
 /// written.
 pub fn add_to_row(state: EgressStatus, row: &mut Row) {
@@ -112,9 +75,9 @@ pub fn add_to_row(state: EgressStatus, row: &mut Row) {
     row.settings["egress"] = json!({
         "podSelector": spec.pod_selector, "destinations": spec.destinations, "portsPerNode": spec.ports_per_node, "deleted": state.is_ending,
     });
-    // Omit an empty `except` list. The object's status holds a digest of these settings, and
-    // release 0.8.0 computed it without this field. If the digest changed, an upgrade would apply
-    // every object again.
+    // Omit an empty `except` list. The object's status holds a digest of these settings, and stored
+    // digests were computed without this field. If the digest changed, an upgrade would apply every
+    // object again.
     if !spec.except.is_empty() {
         row.settings["egress"]["except"] = spec.except.into();
     }
@@ -151,7 +114,7 @@ mod tests {
     use berth_proto::v1::{Claim, EgressSpec, EgressStatus, PortBlock};
     use serde_json::json;
 
-    use super::{Egress, Row};
+    use super::Row;
 
     fn row(except: &[&str], blocks: Vec<PortBlock>) -> Row {
         let spec = EgressSpec {
@@ -183,19 +146,6 @@ mod tests {
         );
     }
 
-    /// Promise: an object is applied again if the ledger lacks its exceptions, and only then.
-    #[test]
-    fn ignored_exceptions_are_applied_again() {
-        let declared = |item: &str| Egress {
-            except: vec![item.to_owned()],
-            ..Egress::default()
-        };
-        let without = row(&[], Vec::new());
-        assert!(declared("10.0.0.1").is_incomplete(&without));
-        assert!(!declared("10.0.0.1").is_incomplete(&row(&["10.0.0.1/32"], Vec::new())));
-        assert!(!declared(" ,").is_incomplete(&without));
-    }
-
     /// Promise: an object is applied again while its claim is suspended, and only then.
     #[test]
     fn a_suspended_claim_is_declared_again() {
@@ -208,7 +158,7 @@ mod tests {
                 egress: Some(Box::new(status)),
                 ..Claim::default()
             });
-            assert_eq!(Egress::default().is_incomplete(&row), is_suspended);
+            assert_eq!(super::is_suspended(&row), is_suspended);
         }
     }
 

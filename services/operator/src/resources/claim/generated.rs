@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use berth_conventions::generated_claim;
 use berth_proto::v1::{
-    Change, Claim, CreateClaimRequest, DeleteClaimRequest, ExtendClaimRequest, ListClaimsRequest,
-    RefusalCode, is_egress_claim,
+    Change, Claim, CreateClaimRequest, DeleteClaimRequest, ExtendClaimRequest, RefusalCode,
+    is_egress_claim,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -42,10 +42,6 @@ use crate::resources::tenants::hide_holder;
 use crate::resources::{Context, DEBOUNCE, Kind};
 use crate::servers::was_ledger_complete;
 
-/// The lowest cluster version at which IPClaim objects are generated. A cluster with a lower
-/// version can still be rolled back to an older release. That release's operator would mistake
-/// generated objects for user-written ones.
-const CLUSTER_VERSION_MIN: u32 = 11;
 /// How often to retry freeing a claim whose IPClaim was deleted while a pod still uses the address.
 /// The ledger records the deletion and ends the claim with its pod, so this interval only decides
 /// how soon the IPClaim disappears afterwards.
@@ -154,8 +150,7 @@ pub(in crate::resources) async fn run(
 
 impl Generator<'_> {
     /// Reads the claims from the ledger, and queues the generated objects whose claims have
-    /// changed. If the servers are unreachable or the cluster version is too low, `claims` is left
-    /// empty and has no revision.
+    /// changed. If the servers are unreachable, `claims` is left empty and has no revision.
     async fn resync(&mut self) {
         self.due.extend(self.failed.drain());
         self.changed.clear();
@@ -163,16 +158,14 @@ impl Generator<'_> {
             .retain(|_, refusal| refusal.at.elapsed() < RETRY_NAMESPACE_AFTER);
         let last = std::mem::take(&mut self.claims);
         let quiet_revision = last.revision.filter(|_| last.volatile.is_empty());
-        if self.is_allowed().await {
-            let keep = |claim: Claim| {
-                let is_ours = claim.cluster == self.context.cluster
-                    && !claim.namespace.is_empty()
-                    && !is_egress_claim(&claim.name);
-                is_ours.then(|| Arc::new(KeyedClaim::new(claim)))
-            };
-            let claims = changes::update(self.context.berth, last, keep).await;
-            self.claims = claims.unwrap_or_default();
-        }
+        let keep = |claim: Claim| {
+            let is_ours = claim.cluster == self.context.cluster
+                && !claim.namespace.is_empty()
+                && !is_egress_claim(&claim.name);
+            is_ours.then(|| Arc::new(KeyedClaim::new(claim)))
+        };
+        let claims = changes::update(self.context.berth, last, keep).await;
+        self.claims = claims.unwrap_or_default();
         if self.claims.revision.is_none() || self.claims.revision == quiet_revision {
             return;
         }
@@ -200,15 +193,6 @@ impl Generator<'_> {
                 self.due.insert(new.key.clone());
             }
         }
-    }
-
-    async fn is_allowed(&self) -> bool {
-        let request = ListClaimsRequest {
-            page_size: 1,
-            ..ListClaimsRequest::default()
-        };
-        let page = self.context.berth.list_claims(request).await;
-        page.is_ok_and(|page| page.cluster_version >= CLUSTER_VERSION_MIN)
     }
 
     fn note_change(&mut self, key: Key, store: &Store<CompactObject>) {

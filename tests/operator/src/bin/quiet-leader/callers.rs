@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use berth_client::{Client, Error};
+use berth_client::Client;
 use berth_proto::v1::*;
 use berth_testkit::http;
 use berth_testkit::polling::eventually;
@@ -48,14 +48,7 @@ pub async fn copy(berth: &Client) {
     let mut ticks = interval(COPY_EVERY);
     loop {
         ticks.tick().await;
-        let mut parts = match berth.copy_ledger(request.clone()).await {
-            // Older servers keep no copy.
-            Err(Error::Protocol {
-                code: tonic::Code::Unimplemented,
-                ..
-            }) => continue,
-            answer => answer.expect("a copy"),
-        };
+        let mut parts = berth.copy_ledger(request.clone()).await.expect("a copy");
         let first = parts.message().await.expect("a stream").expect("a message");
         request.checked_revision = first.revision;
         request.stored = first.copy.or(request.stored);
