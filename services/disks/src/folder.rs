@@ -1,10 +1,10 @@
 //! Lists the folders of the servers' volumes on one node. Each folder has a summary file, so a
 //! reader does not need to open the database or take its lock.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::Path;
+use std::{fs, io};
 
+use berth_conventions::atomic_file;
 use serde::{Deserialize, Serialize};
 
 use crate::Summary;
@@ -62,9 +62,5 @@ pub fn read_summary(folder: &Path) -> Option<Summary> {
 
 /// Atomically replaces the folder's summary file.
 pub fn write_summary(folder: &Path, summary: &Summary) -> io::Result<()> {
-    let temporary = folder.join(SUMMARY).with_extension("new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec(summary)?)?;
-    file.sync_all()?;
-    fs::rename(temporary, folder.join(SUMMARY))
+    atomic_file::write(&folder.join(SUMMARY), 0o644, serde_json::to_vec(summary)?)
 }

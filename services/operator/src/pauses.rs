@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+
 /// The first backoff delay. It is short so that a watch that ended normally is resumed with no
 /// noticeable gap.
 const FIRST: Duration = Duration::from_millis(100);
@@ -11,16 +13,16 @@ const LONGEST: Duration = Duration::from_secs(5);
 
 /// An exponential backoff. The delay doubles with each consecutive attempt that ends quickly.
 #[derive(Debug)]
-pub struct Backoff {
-    next: Duration,
-}
-
-// === impl Pauses ===
+pub struct Backoff(ExponentialBackoff);
 
 impl Backoff {
     /// Creates a backoff that starts at the shortest delay.
     pub fn new() -> Self {
-        Self { next: FIRST }
+        let delays = ExponentialBuilder::new()
+            .with_min_delay(FIRST)
+            .with_max_delay(LONGEST)
+            .without_max_times();
+        Self(delays.build())
     }
 
     /// Returns to the shortest delay. Call this after a success.
@@ -34,9 +36,7 @@ impl Backoff {
         if lasted >= LONGEST / 2 {
             self.reset();
         }
-        let pause = self.next;
-        self.next = (pause * 2).min(LONGEST);
-        pause
+        self.0.next().unwrap_or(LONGEST)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Writes files atomically, so that other programs always read either the old or the new contents.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use berth_conventions::atomic_file;
 
 /// The mode of a file that every user may read.
 pub const PUBLIC: u32 = 0o644;
@@ -41,39 +41,19 @@ pub fn is_read_only(path: &Path) -> bool {
     let found = path
         .ancestors()
         .find_map(|path| rustix::fs::statvfs(path).ok());
-    found.is_some_and(|own| own.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
+    found.is_some_and(|stats| stats.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
 }
 
 /// Atomically replaces a file, and creates its folder if necessary.
+///
+/// Container runtimes read every file that ends in .conf, .conflist or .json. They skip the draft,
+/// because its name ends in [`atomic_file::DRAFT_SUFFIX`].
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), WriteError> {
-    put(path, content, mode).map_err(|source| WriteError {
-        path: path.to_owned(),
-        source,
-    })
-}
-
-fn put(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let folder = path.parent().ok_or(io::ErrorKind::InvalidFilename)?;
-    fs::create_dir_all(folder)?;
-    // End the temporary file's name with ".new", because container runtimes read every file that
-    // ends in .conf, .conflist or .json.
-    let mut fresh = path.as_os_str().to_owned();
-    fresh.push(".new");
-    let fresh = PathBuf::from(fresh);
-    // Remove any temporary file left by an earlier attempt, because it may have different
-    // permissions.
-    if let Err(error) = fs::remove_file(&fresh)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        return Err(error);
-    }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(&fresh)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&fresh, path)?;
-    File::open(folder)?.sync_all()
+    path.parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| atomic_file::write(path, mode, content))
+        .map_err(|source| WriteError {
+            path: path.to_owned(),
+            source,
+        })
 }
