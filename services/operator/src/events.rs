@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
+use berth_conventions::reason::Reason;
 use berth_proto::v1::{ListTroublesRequest, Trouble};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::{Event, EventSeries};
@@ -28,6 +29,7 @@ use crate::failure::{CONFLICT, Failure, NOT_FOUND, with_timeout};
 use crate::known::Directory;
 use crate::objects::{Name, NetworkPolicy, Object};
 use crate::runner::{Runner, TaskError};
+use crate::terms::RefusalCause;
 use due::Due;
 
 /// How often the servers are asked for problems. A pod that has waited this long for an address
@@ -90,7 +92,7 @@ impl Events {
         let mut events = Vec::from_iter(events);
         events.sort_by_key(|(_, event)| {
             (
-                event.reason.as_deref() != Some("DuplicateAddress"),
+                event.reason.as_deref().map(Reason::named) != Some(Reason::DuplicateAddress),
                 event.action.as_deref() == Some(ENFORCE),
             )
         });
@@ -106,7 +108,7 @@ impl Events {
                 Err(failure) if failure.has_status(NOT_FOUND) => self.due.forget(key),
                 // Ignore the refusal if the namespace is being deleted, because it no longer
                 // accepts events.
-                Err(Failure::Refused(status)) if status.message.contains("being terminated") => {}
+                Err(failure) if failure.has_cause(RefusalCause::NamespaceTerminating) => {}
                 Err(failure) => outcome = Err(failure),
             }
         }

@@ -8,6 +8,8 @@ use kube::runtime::watcher;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
+use crate::terms::RefusalCause;
+
 /// The reason why a request to the Kubernetes API server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
@@ -59,6 +61,15 @@ impl Failure {
             Self::Shared(failure) => failure.has_status(code),
             Self::TimedOut(_) | Self::Broken(_) => false,
         }
+    }
+
+    /// Returns true if the API server refused the request for this cause.
+    pub fn has_cause(&self, cause: RefusalCause) -> bool {
+        let Self::Refused(status) = self else {
+            return false;
+        };
+        let mut causes = status.details.iter().flat_map(|details| &details.causes);
+        causes.any(|given| cause == given.reason.as_str().into())
     }
 }
 

@@ -54,4 +54,5 @@ mod runner;
 mod scheduling;
 mod servers;
 mod subnets;
+mod terms;
 mod version_guard;

@@ -14,6 +14,7 @@ mod ipam_claim;
 mod node_pool;
 mod outside;
 mod pod_networking;
+mod problem;
 mod queue;
 mod quota;
 mod spec;

@@ -4,7 +4,7 @@
 mod mounts;
 mod prepare;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 pub use mounts::{ExecError, run_agent};
 pub use prepare::prepare_node;
@@ -13,24 +13,48 @@ pub use prepare::prepare_node;
 #[derive(Clone, Debug, Args)]
 pub struct DataPath {
     /// The --data-path value that the agent runs with
-    #[arg(long = "data-path", env = "BERTH_AGENT_DATA_PATH", ignore_case = true, value_parser = ["auto", "v1", "v2"])]
-    pub chosen: Option<String>,
+    #[arg(long = "data-path", env = "BERTH_AGENT_DATA_PATH", ignore_case = true)]
+    chosen: Option<Choice>,
     /// The data path that the operator has recorded for the cluster; used if --data-path is not
     /// given
-    #[arg(long = "recorded-data-path", env = "BERTH_RECORDED_DATA_PATH", default_value = "v1", ignore_case = true, value_parser = ["auto", "v1", "v2"])]
-    pub recorded: String,
+    #[arg(
+        long = "recorded-data-path",
+        env = "BERTH_RECORDED_DATA_PATH",
+        default_value = "v1",
+        ignore_case = true
+    )]
+    recorded: Choice,
     /// Whether the agent runs with --ipam-only
     #[arg(long, env = "BERTH_AGENT_IPAM_ONLY")]
     pub ipam_only: bool,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Choice {
+    Auto,
+    V1,
+    V2,
+}
+
 impl DataPath {
-    fn name(&self) -> &str {
-        self.chosen.as_deref().unwrap_or(&self.recorded)
+    fn choice(&self) -> Choice {
+        self.chosen.unwrap_or(self.recorded)
+    }
+
+    /// Returns the value for the agent's --data-path.
+    fn name(&self) -> &'static str {
+        match self.choice() {
+            Choice::Auto => "auto",
+            Choice::V1 => "v1",
+            Choice::V2 => "v2",
+        }
     }
 
     pub fn uses_v2(&self) -> bool {
-        let name = self.name().to_lowercase();
-        name == "v2" || name == "auto" && !self.ipam_only
+        match self.choice() {
+            Choice::Auto => !self.ipam_only,
+            Choice::V1 => false,
+            Choice::V2 => true,
+        }
     }
 }

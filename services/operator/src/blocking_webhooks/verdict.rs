@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::conditions;
 use super::writes::{Installation, Labels, NAMESPACE_LABEL, Write};
+use crate::terms::FailurePolicy;
 
 /// The Kubernetes resources that Berth cannot write while a webhook is down.
 pub struct Blocked {
@@ -26,7 +27,7 @@ pub struct Blocked {
 /// `None` if the webhook matches none of these writes, or if its failure policy is `Ignore`, like
 /// that of Berth's own webhook.
 pub fn blocked_writes(webhook: &ValidatingWebhook, installation: &Installation) -> Option<Blocked> {
-    if webhook.failure_policy.as_deref() == Some("Ignore") {
+    if webhook.failure_policy.as_deref().map(FailurePolicy::from) == Some(FailurePolicy::Ignore) {
         return None;
     }
     let has_namespace = selects(

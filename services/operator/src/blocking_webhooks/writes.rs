@@ -8,19 +8,41 @@ pub type Labels = BTreeMap<String, String>;
 pub const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 /// The API writes needed to start Berth on new nodes and rebuild its cluster. Each entry names the
 /// component that writes, the operations and the resources.
-const WRITES: [[&str; 3]; 11] = [
-    ["controller", "CREATE", "pods persistentvolumeclaims"],
-    ["scheduler", "CREATE", "pods/binding"],
-    ["kubelet", "CREATE", "serviceaccounts/token"],
-    ["kubelet", "UPDATE", "pods/status"],
-    ["agent", "CREATE", "certificatesigningrequests"],
-    ["operator", "UPDATE", "certificatesigningrequests/approval"],
-    ["operator", "UPDATE", "certificatesigningrequests/status"],
-    ["operator", "CREATE UPDATE", "leases configmaps secrets"],
-    ["operator", "DELETE", "pods persistentvolumeclaims"],
-    ["operator", "CREATE", "persistentvolumes"],
-    ["operator", "UPDATE", "pods statefulsets/scale"],
+const WRITES: [(Author, &str, &str); 11] = [
+    (Author::Controller, "CREATE", "pods persistentvolumeclaims"),
+    (Author::Scheduler, "CREATE", "pods/binding"),
+    (Author::Kubelet, "CREATE", "serviceaccounts/token"),
+    (Author::Kubelet, "UPDATE", "pods/status"),
+    (Author::Agent, "CREATE", "certificatesigningrequests"),
+    (
+        Author::Operator,
+        "UPDATE",
+        "certificatesigningrequests/approval",
+    ),
+    (
+        Author::Operator,
+        "UPDATE",
+        "certificatesigningrequests/status",
+    ),
+    (
+        Author::Operator,
+        "CREATE UPDATE",
+        "leases configmaps secrets",
+    ),
+    (Author::Operator, "DELETE", "pods persistentvolumeclaims"),
+    (Author::Operator, "CREATE", "persistentvolumes"),
+    (Author::Operator, "UPDATE", "pods statefulsets/scale"),
 ];
+
+/// The component that sends a write.
+#[derive(Clone, Copy)]
+enum Author {
+    Controller,
+    Scheduler,
+    Kubelet,
+    Agent,
+    Operator,
+}
 
 /// The namespace and labels of Berth's installation, against which a webhook's selectors are
 /// matched.
@@ -77,7 +99,7 @@ impl Installation {
     /// the workloads' pods have different labels.
     pub fn writes(&self) -> Vec<Write> {
         let mut all = Vec::new();
-        for [author, operations, resources] in WRITES {
+        for (author, operations, resources) in WRITES {
             for operation in operations.split(' ') {
                 for resource in resources.split(' ') {
                     let write = |workload| self.write(author, operation, resource, workload);
@@ -90,7 +112,7 @@ impl Installation {
 
     fn write(
         &self,
-        author: &str,
+        author: Author,
         operation: &'static str,
         path: &'static str,
         workload: &Workload,
@@ -105,10 +127,13 @@ impl Installation {
             _ => ("", namespace),
         };
         let user = match author {
-            "controller" => format!("system:serviceaccount:kube-system:{}", workload.controller),
-            "scheduler" => "system:kube-scheduler".to_owned(),
-            "kubelet" => "system:node:any".to_owned(),
-            _ => format!("system:serviceaccount:{namespace}:berth-{author}"),
+            Author::Controller => {
+                format!("system:serviceaccount:kube-system:{}", workload.controller)
+            }
+            Author::Scheduler => "system:kube-scheduler".to_owned(),
+            Author::Kubelet => "system:node:any".to_owned(),
+            Author::Agent => format!("system:serviceaccount:{namespace}:berth-agent"),
+            Author::Operator => format!("system:serviceaccount:{namespace}:berth-operator"),
         };
         let has_labels = matches!(path, "pods" | "pods/status" | "persistentvolumeclaims");
         Write {

@@ -25,6 +25,7 @@ use super::verdict::{SIGNER, has_condition, issued_certificate};
 use crate::failure::{Failure, with_timeout};
 use crate::own_files::OwnFiles;
 use crate::pauses::Backoff;
+use crate::terms::ConditionType;
 use crate::{Error, chain, clock, cluster};
 use berth_operator_node::files::read;
 
@@ -249,7 +250,9 @@ impl ClientCertificate {
                 // polling.
                 Err(_) => continue,
             };
-            if has_condition(&request, "Denied") || has_condition(&request, "Failed") {
+            if has_condition(&request, ConditionType::Denied)
+                || has_condition(&request, ConditionType::Failed)
+            {
                 let reason = denial_reason(&request);
                 return Err(Trouble::Denied {
                     request: name,

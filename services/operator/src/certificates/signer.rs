@@ -23,6 +23,7 @@ use crate::cache::Cache;
 use crate::events::{CLUSTER_EVENTS, warning};
 use crate::failure::{FORBIDDEN, Failure, with_timeout};
 use crate::runner::Runner;
+use crate::terms::ConditionType;
 
 /// How often all pending requests are processed again. This retries the requests whose update
 /// Kubernetes rejected.
@@ -132,7 +133,7 @@ impl Signer {
         let Refusal { reason, message } = refusal;
         let name = request.name_any();
         info!(name, reason, message, "denied a CertificateSigningRequest");
-        let (part, kind) = if has_condition(&request, "Approved") {
+        let (part, kind) = if has_condition(&request, ConditionType::Approved) {
             ("status", "Failed")
         } else {
             ("approval", "Denied")

@@ -15,6 +15,7 @@ use rcgen::{CertificateSigningRequestParams, DnType, DnValue, PublicKey};
 
 use super::authority::Subject;
 use super::clients::Clients;
+use crate::terms::ConditionType;
 
 /// The `spec.signerName` of the CertificateSigningRequests that Berth handles.
 pub const SIGNER: &str = "berth.io/client";
@@ -54,6 +55,14 @@ pub enum Verdict {
     Refuse(Refusal),
 }
 
+/// The role that a client can request. It is the first part of the certificate's name.
+#[derive(Clone, Copy)]
+enum Role {
+    Node,
+    Observer,
+    Admin,
+}
+
 /// The subject, public key and lifetime of a certificate that is to be signed.
 #[derive(Debug)]
 pub struct Order {
@@ -75,8 +84,8 @@ pub struct Refusal {
 /// agents' ServiceAccount.
 pub fn verdict(request: &CertificateSigningRequest, namespace: &str, clients: &Clients) -> Verdict {
     let spec = &request.spec;
-    let is_settled = has_condition(request, "Denied")
-        || has_condition(request, "Failed")
+    let is_settled = has_condition(request, ConditionType::Denied)
+        || has_condition(request, ConditionType::Failed)
         || issued_certificate(request).is_some_and(|certificate| !certificate.is_empty());
     if is_settled || spec.signer_name != SIGNER {
         return Verdict::Wait;
@@ -85,42 +94,46 @@ pub fn verdict(request: &CertificateSigningRequest, namespace: &str, clients: &C
         Ok(asked) => asked,
         Err(refusal) => return Verdict::Refuse(refusal),
     };
-    let (role, owner) = name.split_once('/').unwrap_or_default();
-    let entitled = match role {
-        "node" => check_node(spec, owner, namespace, clients),
-        "observer" => check_observer(spec, owner, clients),
-        "admin" => check_admin(spec, owner),
-        _ => Err(refusal(
-            "UnknownName",
-            format!(
+    let (prefix, owner) = name.split_once('/').unwrap_or_default();
+    let (role, entitled) = match prefix {
+        "node" => (Role::Node, check_node(spec, owner, namespace, clients)),
+        "observer" => (Role::Observer, check_observer(spec, owner, clients)),
+        "admin" => (Role::Admin, check_admin(spec, owner)),
+        _ => {
+            let message = format!(
                 "the request's common name is {name:?}; it must be node/NAME, observer/NAMESPACE:ACCOUNT or admin/USER"
-            ),
-        )),
+            );
+            return Verdict::Refuse(refusal("UnknownName", message));
+        }
     };
     match entitled {
         Err(refusal) => Verdict::Refuse(refusal),
-        Ok(()) if has_condition(request, "Approved") => Verdict::Sign(Box::new(Order {
-            subject: Subject {
-                name: format!("{role}/{}", percent_encode(owner)),
-                hosts: Vec::new(),
-            },
-            key,
-            lifetime: granted_lifetime(spec, role),
-        })),
-        Ok(()) if role == "node" => Verdict::Approve("OwnNode"),
-        Ok(()) if role == "observer" => Verdict::Approve("OwnAccount"),
-        Ok(()) => Verdict::Wait,
+        Ok(()) if has_condition(request, ConditionType::Approved) => {
+            Verdict::Sign(Box::new(Order {
+                subject: Subject {
+                    name: format!("{prefix}/{}", percent_encode(owner)),
+                    hosts: Vec::new(),
+                },
+                key,
+                lifetime: granted_lifetime(spec, role),
+            }))
+        }
+        Ok(()) => match role {
+            Role::Node => Verdict::Approve("OwnNode"),
+            Role::Observer => Verdict::Approve("OwnAccount"),
+            Role::Admin => Verdict::Wait,
+        },
     }
 }
 
-/// Returns true if the request has a condition of the given type: "Approved", "Denied" or "Failed".
-pub fn has_condition(request: &CertificateSigningRequest, kind: &str) -> bool {
+/// Returns true if the request has a condition of the given type.
+pub fn has_condition(request: &CertificateSigningRequest, kind: ConditionType) -> bool {
     let status = request.status.as_ref();
     let conditions = status.and_then(|status| status.conditions.as_ref());
     conditions
         .into_iter()
         .flatten()
-        .any(|condition| condition.type_ == kind)
+        .any(|condition| kind == condition.type_.as_str().into())
 }
 
 /// Returns the certificate in the request's status, or `None` if none has been issued.
@@ -252,14 +265,14 @@ fn check_admin(spec: &CertificateSigningRequestSpec, name: &str) -> Result<(), R
     Ok(())
 }
 
-fn granted_lifetime(spec: &CertificateSigningRequestSpec, role: &str) -> Duration {
+fn granted_lifetime(spec: &CertificateSigningRequestSpec, role: Role) -> Duration {
     let asked = spec
         .expiration_seconds
         .and_then(|seconds| u64::try_from(seconds).ok());
     let (usual, most) = match role {
-        "node" => (NODE_LIFETIME, MAX_LIFETIME),
-        "observer" => (OBSERVER_LIFETIME, OBSERVER_LIFETIME),
-        _ => (ADMIN_LIFETIME, MAX_LIFETIME),
+        Role::Node => (NODE_LIFETIME, MAX_LIFETIME),
+        Role::Observer => (OBSERVER_LIFETIME, OBSERVER_LIFETIME),
+        Role::Admin => (ADMIN_LIFETIME, MAX_LIFETIME),
     };
     asked.map_or(usual, Duration::from_secs).min(most)
 }

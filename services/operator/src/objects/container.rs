@@ -6,13 +6,14 @@ use k8s_openapi::api::core::v1::Capabilities;
 use serde::Deserialize;
 
 use super::{Quantities, protocol};
+use crate::terms::RestartPolicy;
 
 /// The fields that Berth uses from an ordinary, init or ephemeral container.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Container {
     name: String,
-    restart_policy: String,
+    restart_policy: RestartPolicy,
     ports: Vec<Port>,
     resources: Resources,
     security_context: SecurityContext,
@@ -45,7 +46,7 @@ impl Container {
     /// Returns true if this init container is a sidecar, which keeps running next to the main
     /// containers.
     pub fn is_sidecar(&self) -> bool {
-        self.restart_policy == "Always"
+        self.restart_policy == RestartPolicy::Always
     }
 
     pub fn requests(&self) -> &Quantities {

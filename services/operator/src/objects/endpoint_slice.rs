@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use super::service::{HEADLESS, PROXY_NAME};
 use super::{Metadata, Name, Object, protocol};
+use crate::terms::AddressType;
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
@@ -17,7 +18,7 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub struct EndpointSlice {
     metadata: Metadata,
     #[serde(default)]
-    address_type: String,
+    address_type: AddressType,
     /// The slice's endpoints. This list and `ports` are optional because the API server encodes
     /// them as null when they are empty.
     endpoints: Option<Vec<Endpoint>>,
@@ -36,7 +37,7 @@ impl Object for EndpointSlice {
 
     fn fact(self) -> Report {
         let mut metadata = self.metadata;
-        let is_skipped = !matches!(self.address_type.as_str(), "IPv4" | "IPv6")
+        let is_skipped = !matches!(self.address_type, AddressType::IPv4 | AddressType::IPv6)
             || metadata.labels.contains_key(HEADLESS)
             || metadata.labels.contains_key(PROXY_NAME);
         let Some(service) = metadata.labels.remove(SERVICE_NAME).filter(|_| !is_skipped) else {

@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::metadata::wall_ms;
 use super::{Metadata, Name, Object, Quantities};
+use crate::terms::{ConditionStatus, ConditionType, NodeAddressType};
 
 /// The taint that an administrator sets on a node that is shut down. Kubernetes then lets other
 /// nodes use its volumes.
@@ -54,15 +55,15 @@ struct Status {
 #[derive(Clone, Debug, Deserialize)]
 struct Address {
     #[serde(rename = "type")]
-    kind: String,
+    kind: NodeAddressType,
     address: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]
 struct Condition {
     #[serde(rename = "type")]
-    kind: String,
-    status: String,
+    kind: ConditionType,
+    status: ConditionStatus,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -100,9 +101,13 @@ impl Object for Node {
             .status
             .conditions
             .iter()
-            .find(|condition| condition.kind == "Ready");
-        let addresses = { self.status.addresses.into_iter() }
-            .filter(|entry| matches!(entry.kind.as_str(), "InternalIP" | "ExternalIP"));
+            .find(|condition| condition.kind == ConditionType::Ready);
+        let addresses = { self.status.addresses.into_iter() }.filter(|entry| {
+            matches!(
+                entry.kind,
+                NodeAddressType::Internal | NodeAddressType::External
+            )
+        });
         Report::Node(NodeFact {
             addresses: addresses.map(|entry| entry.address).collect(),
             out_of_service: taints.any(|taint| taint.key == OUT_OF_SERVICE),
@@ -113,8 +118,9 @@ impl Object for Node {
             gone: false,
             cordoned,
             being_deleted,
-            ready: ready.is_some_and(|condition| condition.status == "True"),
-            reports_not_ready: ready.is_some_and(|condition| condition.status == "False"),
+            ready: ready.is_some_and(|condition| condition.status == ConditionStatus::True),
+            reports_not_ready: ready
+                .is_some_and(|condition| condition.status == ConditionStatus::False),
             boot_id: self.status.node_info.boot_id,
             machine_id: self.status.node_info.machine_id,
             provider_id: self.spec.provider_id,

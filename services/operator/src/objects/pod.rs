@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use berth_address::parse;
 use berth_conventions::annotations::NETWORK_STATUS;
 use berth_operator_node::sandbox::Sandbox;
+use berth_proto::unconfined::VIRTUAL_MACHINE;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NamedPort, PodAddresses, PodFact};
 use serde::Deserialize;
@@ -15,6 +16,7 @@ use super::container::Container;
 use super::metadata::Owner;
 use super::metadata::wall_ms;
 use super::{Metadata, Name, Object, mesh};
+use crate::terms::{ObjectKind, Phase};
 
 /// The annotation that holds the real uid of a static pod. Kubernetes represents a static pod by a
 /// mirror Pod with a different uid. The kubelet and the container runtime use the uid in this
@@ -68,7 +70,7 @@ struct Spec {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct Status {
-    phase: String,
+    phase: Phase,
     #[serde(rename = "podIPs")]
     pod_ips: Vec<PodIp>,
 }
@@ -131,7 +133,7 @@ impl Pod {
         };
         let hash = self.metadata.labels.get(TEMPLATE_HASH);
         let deployment = hash
-            .filter(|_| kind == "ReplicaSet")
+            .filter(|_| ObjectKind::from(kind.as_str()) == ObjectKind::ReplicaSet)
             .and_then(|hash| name.strip_suffix(hash.as_str())?.strip_suffix('-'));
         match deployment {
             Some(deployment) => format!("Deployment/{deployment}"),
@@ -162,12 +164,12 @@ impl Pod {
             .get("kubevirt.io")
             .is_some_and(|role| role == "virt-launcher")
         {
-            return Some("it runs a KubeVirt virtual machine".to_owned());
+            return Some(format!("it runs a KubeVirt {VIRTUAL_MACHINE}"));
         }
         let class = &spec.runtime_class_name;
         let is_sandbox = |word: &str| SANDBOXES.iter().any(|known| word.starts_with(known));
         let is_sandboxed = class.split(['-', '.']).any(is_sandbox);
-        is_sandboxed.then(|| format!("its runtime class {class} is a virtual machine or sandbox"))
+        is_sandboxed.then(|| format!("its runtime class {class} is a {VIRTUAL_MACHINE} or sandbox"))
     }
 
     /// Explains why the pod could bypass a packet filter inside its own network namespace, or
@@ -254,7 +256,7 @@ impl Pod {
     }
 
     fn has_ended(&self) -> bool {
-        matches!(self.status.phase.as_str(), "Succeeded" | "Failed")
+        self.status.phase.has_ended()
     }
 }
 

@@ -8,6 +8,7 @@ use berth_proto::v1::{LoadBalancerFact, NamedServicePort, ServiceFact};
 use serde::Deserialize;
 
 use super::{Metadata, Name, Object, protocol};
+use crate::terms::{IpMode, SessionAffinity, TrafficPolicy};
 
 /// The label on a Service and its EndpointSlices that assigns them to a proxy other than
 /// kube-proxy.
@@ -37,10 +38,10 @@ struct Spec {
     #[serde(rename = "externalIPs")]
     external_ips: Vec<String>,
     ports: Vec<Port>,
-    session_affinity: String,
+    session_affinity: SessionAffinity,
     session_affinity_config: AffinityConfig,
-    internal_traffic_policy: String,
-    external_traffic_policy: String,
+    internal_traffic_policy: TrafficPolicy,
+    external_traffic_policy: TrafficPolicy,
     load_balancer_source_ranges: Vec<String>,
     health_check_node_port: u32,
 }
@@ -84,7 +85,7 @@ struct LoadBalancer {
 struct Ingress {
     /// The load balancer's IP address. Empty if it has only a host name.
     ip: String,
-    ip_mode: String,
+    ip_mode: IpMode,
 }
 
 impl Object for Service {
@@ -108,7 +109,7 @@ impl Object for Service {
         // Skip load balancers with the IP mode `Proxy`. They do more than forward packets, so
         // connections must actually go through them.
         let balancers = { self.status.load_balancer.ingress.into_iter() }
-            .filter(|ingress| !ingress.ip.is_empty() && ingress.ip_mode != "Proxy")
+            .filter(|ingress| !ingress.ip.is_empty() && ingress.ip_mode != IpMode::Proxy)
             .map(|ingress| ingress.ip);
         let load_balancer = LoadBalancerFact {
             addresses: balancers.collect(),
@@ -123,12 +124,12 @@ impl Object for Service {
             cluster_ips: spec.cluster_ips,
             external_ips: [spec.external_ips, load_balancer.addresses.clone()].concat(),
             ports: spec.ports.into_iter().map(Port::fact).collect(),
-            affinity_seconds: match spec.session_affinity.as_str() {
-                "ClientIP" => timeout.unwrap_or(AFFINITY_SECONDS),
-                _ => 0,
+            affinity_seconds: match spec.session_affinity {
+                SessionAffinity::ClientIp => timeout.unwrap_or(AFFINITY_SECONDS),
+                SessionAffinity::Other => 0,
             },
-            internal_local: spec.internal_traffic_policy == "Local",
-            external_local: spec.external_traffic_policy == "Local",
+            internal_local: spec.internal_traffic_policy == TrafficPolicy::Local,
+            external_local: spec.external_traffic_policy == TrafficPolicy::Local,
             load_balancer: Some(load_balancer),
         })
     }

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::workload::{PodTemplate, bare_workload_fact};
 use super::{Metadata, Name, Object};
+use crate::terms::Phase;
 
 /// The pod annotation that lists the secondary networks that Multus attaches.
 const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";
@@ -75,7 +76,7 @@ struct Spec {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Status {
-    phase: String,
+    phase: Phase,
     node_name: String,
     active_pods: BTreeMap<String, String>,
     migration_state: Option<MigrationState>,
@@ -190,7 +191,7 @@ impl Object for Migration {
     defined_by_others!();
 
     fn fact(self) -> Report {
-        let has_ended = matches!(self.status.phase.as_str(), "Succeeded" | "Failed");
+        let has_ended = self.status.phase.has_ended();
         Report::Workload(WorkloadFact {
             migrates: self.spec.vmi_name,
             ..bare_workload_fact::<Self>(self.metadata.key(), has_ended)

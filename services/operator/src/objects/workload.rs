@@ -7,6 +7,7 @@ use berth_proto::v1::facts_report::Report;
 use serde::Deserialize;
 
 use super::{Metadata, Name, Object};
+use crate::terms::{ConditionStatus, ConditionType, ObjectKind, StrategyType};
 
 /// The `spec` fields that Berth uses from any kind of workload. Fields that a kind lacks stay
 /// empty.
@@ -31,8 +32,7 @@ struct Ordinals {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct Strategy {
-    /// The update strategy of a Deployment, such as "Recreate". Empty for other kinds.
-    r#type: String,
+    r#type: StrategyType,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -57,8 +57,8 @@ struct Status {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct Condition {
-    r#type: String,
-    status: String,
+    r#type: ConditionType,
+    status: ConditionStatus,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -87,7 +87,7 @@ macro_rules! workload {
 
             fn fact(self) -> Report {
                 let named = bare_workload_fact::<Self>(self.metadata().key(), false);
-                Report::Workload(self.0.describe(named))
+                Report::Workload(self.0.describe(Self::TYPE.1.into(), named))
             }
 
             fn gone(name: Name, _: String) -> Report {
@@ -125,12 +125,15 @@ impl Workload {
     fn has_finished(&self) -> bool {
         let conditions = self.status.iter().flat_map(|status| &status.conditions);
         conditions.flatten().any(|condition| {
-            matches!(condition.r#type.as_str(), "Complete" | "Failed") && condition.status == "True"
+            matches!(
+                condition.r#type,
+                ConditionType::Complete | ConditionType::Failed
+            ) && condition.status == ConditionStatus::True
         })
     }
 
-    fn describe(self, named: WorkloadFact) -> WorkloadFact {
-        let is_finished = named.name.starts_with("Job/") && self.has_finished();
+    fn describe(self, kind: ObjectKind, named: WorkloadFact) -> WorkloadFact {
+        let is_finished = kind == ObjectKind::Job && self.has_finished();
         // Accept any CronJob among the owners, because some versions of `kubectl create job --from`
         // do not mark it as the controller.
         let mut owners = self.metadata.owner_references.iter();
@@ -151,14 +154,14 @@ impl Workload {
         if is_finished || template.spec.host_network {
             pod.annotations.clear();
         }
-        let default_replicas = match named.name.split_once('/') {
-            Some(("CronJob" | "DaemonSet" | "Job", _)) => u32::MAX,
+        let default_replicas = match kind {
+            ObjectKind::CronJob | ObjectKind::DaemonSet | ObjectKind::Job => u32::MAX,
             _ => 1,
         };
         WorkloadFact {
             replicas: self.spec.replicas.unwrap_or(default_replicas),
             first_ordinal: self.spec.ordinals.unwrap_or_default().start,
-            recreates: self.spec.strategy.unwrap_or_default().r#type == "Recreate",
+            recreates: self.spec.strategy.unwrap_or_default().r#type == StrategyType::Recreate,
             owner: owner.map_or_else(String::new, |owner| {
                 format!("{}/{}", owner.kind, owner.name)
             }),

@@ -9,7 +9,7 @@ use kube::{Api, Resource, ResourceExt};
 use serde_json::{Value, json};
 
 use super::compact::{CompactObject, Received};
-use super::condition::Ready;
+use super::condition::{Ready, Shown};
 use crate::cache::{Cache, ChangeQueue, Reflector};
 use crate::chain;
 use crate::events::{warn_once, warning};
@@ -331,11 +331,11 @@ impl Resources {
     /// Creates a warning event for the problem in `ready`, unless the object's status already shows
     /// a problem with the same reason.
     pub(super) async fn warn_if_new(&self, object: &DynamicObject, ready: &Ready) {
-        let shown = &object.data["status"]["conditions"][0]["reason"];
         if let Some(problem) = ready.problem()
-            && !(is_observed(object) && *shown == problem.reason)
+            && !(is_observed(object) && Shown::read(object).has_reason(&problem.kind))
         {
-            self.warn(object, &problem.reason, &problem.message).await;
+            self.warn(object, &problem.kind.to_string(), &problem.message)
+                .await;
         }
     }
 

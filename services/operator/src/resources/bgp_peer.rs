@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use berth_client::Error;
 use berth_proto::v1::{
-    self, BgpSession, DeleteBgpPeerRequest, ListBgpPeersRequest, NodeNames, Refusal, RefusalCode,
-    SetBgpPeerRequest,
+    self, BgpSession, BgpState, DeleteBgpPeerRequest, ListBgpPeersRequest, NodeNames, Refusal,
+    RefusalCode, SetBgpPeerRequest,
 };
 use k8s_openapi::api::core::v1::{Node, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -17,7 +17,8 @@ use kube::{Api, ResourceExt};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::spec::{INPUTS, Problem, Row, Spec, Target, hash, milliseconds};
+use super::problem::Problem;
+use super::spec::{INPUTS, Row, Spec, Target, hash, milliseconds};
 use super::{Context, Kind};
 use crate::failure::with_timeout;
 
@@ -96,7 +97,7 @@ impl Spec for BgpPeer {
         let established = all
             .sessions
             .iter()
-            .filter(|session| session.state == "Established");
+            .filter(|session| session.state() == BgpState::Established);
         let nodes = row.nodes.map(|nodes| nodes.names);
         Ok(Row {
             settings: json!({
@@ -192,7 +193,7 @@ impl SecretReference {
             let message = format!(
                 "passwordSecret: the namespace {namespace} has no Secret {name}; create it, with the key {PASSWORD_KEY}"
             );
-            Problem::new("NotFound", message)
+            Problem::new(RefusalCode::NotFound, message)
         })
     }
 }
@@ -255,7 +256,7 @@ fn warning(nodes: Option<&[String]>, sessions: &[BgpSession]) -> Option<String> 
     }
     // Ignore sessions in the state `Unknown`, because all sessions of a new peer briefly have it.
     let has_failed =
-        |session: &&BgpSession| session.state != "Unknown" && !session.error.is_empty();
+        |session: &&BgpSession| session.state() != BgpState::Unknown && !session.error.is_empty();
     let BgpSession { node, error, .. } = sessions.iter().find(has_failed)?;
     Some(format!(
         "node {node}: {error}. `berthctl bgp sessions` lists all nodes"

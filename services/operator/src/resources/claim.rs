@@ -15,6 +15,7 @@ use std::collections::{BTreeSet, HashMap};
 use berth_address::parse;
 use berth_client::{Client, Error};
 use berth_conventions::generated_claim;
+use berth_conventions::reason::Reason;
 use berth_proto::v1::{
     Claim, CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest,
     GetClaimRequest, GetVSwitchRequest, ListTroublesRequest, MoveClaimRequest, RefusalCode,
@@ -25,7 +26,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Kind;
-use super::spec::{Problem, Row, Spec, Target, Versions, ranges, texts};
+use super::problem::{Problem, ProblemKind};
+use super::spec::{Row, Spec, Target, Versions, ranges, texts};
+use crate::terms::ObjectKind;
 
 /// The release policy of a claim that an IPClaim declares. With any other policy, Berth could
 /// release the address while the IPClaim still exists.
@@ -113,7 +116,7 @@ impl Spec for IpClaim {
                 "the existing claim {name} has securityGroupIDs {found}, which this object cannot change; edit the object to match, or \
                  stop the pod and run `berthctl claim delete {name}`; the operator then creates the claim again"
             );
-            return Err(Problem::new("Conflict", message));
+            return Err(Problem::new(ProblemKind::Conflict, message));
         }
         if is_misplaced || !settings[NEXT_ADDRESSES].is_null() {
             let mut vswitches = self.v_switch_options.iter().cloned();
@@ -172,10 +175,11 @@ impl Spec for IpClaim {
         let pods = answer
             .troubles
             .into_iter()
-            .filter(|trouble| trouble.kind == "Pod");
+            .filter(|trouble| ObjectKind::Pod == trouble.kind.as_str().into());
         let named = pods.map(|pod| {
             let name = format!("{}/{}/{}", pod.cluster, pod.namespace, pod.name);
-            (name, Problem::new(&pod.reason, pod.message))
+            let kind = ProblemKind::Finding(Reason::named(&pod.reason));
+            (name, Problem::new(kind, pod.message))
         });
         Ok(named.collect())
     }

@@ -10,7 +10,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Kind;
-use super::spec::{Problem, Row, Spec, Target, release_policy, texts};
+use super::problem::Problem;
+use super::spec::{ReleaseStrategy, Row, Spec, Target, release_policy, texts};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -20,7 +21,7 @@ pub struct IpClaimTemplate {
     v_switch: String,
     slots: u32,
     overflow: String,
-    release_strategy: String,
+    release_strategy: Option<ReleaseStrategy>,
     release_after: String,
     addresses: Vec<String>,
     #[serde(rename = "securityGroupIDs")]
@@ -97,7 +98,7 @@ impl Spec for IpClaimTemplate {
             vswitch: self.v_switch.clone(),
             slots: self.slots,
             overflow: self.overflow.to_lowercase(),
-            policy: release_policy(&self.release_strategy, &self.release_after),
+            policy: release_policy(self.release_strategy, &self.release_after),
             addresses: self.addresses.clone(),
             security_groups: self.security_groups.clone(),
             update_mask: None,

@@ -2,13 +2,15 @@
 //! I/O.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
-use super::spec::{NO_NODE_CAN_SERVE, Problem, VALUES_REFUSED_REASON};
+use super::problem::{Problem, ProblemKind};
+use crate::terms::ConditionStatus;
 
 /// The reasons in a `Ready` condition which mean that the object is not ready, although its spec
 /// has been applied to the ledger.
-pub const APPLIED_REASONS: [&str; 2] = [NO_NODE_CAN_SERVE, VALUES_REFUSED_REASON];
+const APPLIED_REASONS: [ProblemKind; 2] = [ProblemKind::NoNodeCanServe, ProblemKind::ValuesRefused];
 
 /// The `Ready` condition of a custom resource. It is true if the object has been applied to the
 /// ledger and pods can use it.
@@ -20,6 +22,32 @@ pub enum Ready {
     Unknown(Problem),
 }
 
+/// The `Ready` condition as an object's status shows it.
+pub struct Shown<'a> {
+    pub status: ConditionStatus,
+    reason: &'a str,
+}
+
+impl<'a> Shown<'a> {
+    pub fn read(object: &'a DynamicObject) -> Self {
+        let ready = &object.data["status"]["conditions"][0];
+        Self {
+            status: ready["status"].as_str().unwrap_or_default().into(),
+            reason: ready["reason"].as_str().unwrap_or_default(),
+        }
+    }
+
+    pub fn has_reason(&self, kind: &ProblemKind) -> bool {
+        self.reason == kind.to_string()
+    }
+
+    /// Like [`Ready::is_applied`].
+    pub fn is_applied(&self) -> bool {
+        self.status == ConditionStatus::True
+            || APPLIED_REASONS.iter().any(|kind| self.has_reason(kind))
+    }
+}
+
 // === impl Ready ===
 
 impl Ready {
@@ -28,7 +56,7 @@ impl Ready {
     pub fn is_applied(&self) -> bool {
         match self {
             Self::True(_) => true,
-            Self::False(problem) => APPLIED_REASONS.contains(&problem.reason.as_str()),
+            Self::False(problem) => APPLIED_REASONS.contains(&problem.kind),
             Self::Unknown(_) => false,
         }
     }
@@ -65,7 +93,7 @@ impl Ready {
         status["conditions"] = json!([{
             "type": "Ready",
             "status": condition_status,
-            "reason": self.problem().map_or("Applied", |problem| &problem.reason),
+            "reason": self.problem().map_or("Applied".to_owned(), |problem| problem.kind.to_string()),
             "message": self.problem().map_or("", |problem| &problem.message),
             "observedGeneration": generation,
             "lastTransitionTime": since,
@@ -97,7 +125,8 @@ mod tests {
         let fields = || Some(json!({"used": "3"}));
         let first = Ready::True(None).status(&Value::Null, fields(), 1, at(0));
         assert_eq!(Ready::True(None).status(&first, fields(), 1, at(9)), first);
-        let refused = Ready::from(Problem::new("InUse", "drain")).status(&first, None, 2, at(9));
+        let refused = Ready::from(Problem::new(berth_proto::v1::RefusalCode::InUse, "drain"))
+            .status(&first, None, 2, at(9));
         assert_eq!(refused["conditions"][0]["lastTransitionTime"], json!(at(9)));
         assert_eq!(refused["used"], "3");
     }

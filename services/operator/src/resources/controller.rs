@@ -10,6 +10,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use berth_conventions::annotations::{PAUSED, VALUES_REFUSED};
+use berth_proto::v1::RefusalCode;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -19,11 +20,10 @@ use tokio::time::Instant;
 
 use super::api::{Resources, created_wall_ms, has_finalizer, is_observed};
 use super::claim::IS_ENDING;
-use super::condition::{APPLIED_REASONS, Ready};
+use super::condition::{Ready, Shown};
 use super::deletion::{Cause, find_cause};
-use super::spec::{
-    INPUTS, NO_NODE_CAN_SERVE, Problem, Row, Spec, Target, VALUES_REFUSED_REASON, hash,
-};
+use super::problem::{Problem, ProblemKind};
+use super::spec::{INPUTS, Row, Spec, Target, hash};
 use super::tenants::hide_holder;
 use super::{Context, Kind};
 use crate::failure::Failure;
@@ -174,7 +174,7 @@ impl<'a, S: Spec> Controller<'a, S> {
             let message = format!(
                 "{kind} {owner} already declares the same {noun}; delete this object, which is a duplicate and has no effect"
             );
-            return Err(Problem::new("Duplicate", message));
+            return Err(Problem::new(ProblemKind::Duplicate, message));
         }
         self.find(spec, at).await
     }
@@ -209,7 +209,7 @@ impl<'a, S: Spec> Controller<'a, S> {
             let message = format!(
                 "this object is paused, so the operator does not apply it; remove the annotation {PAUSED} to resume"
             );
-            let ready = Ready::Unknown(Problem::new("Paused", message));
+            let ready = Ready::Unknown(Problem::new(ProblemKind::Paused, message));
             return Ok(Some((ready, row)));
         }
         // If an object was applied before but its row is missing from the ledger, retry in every
@@ -258,9 +258,9 @@ impl<'a, S: Spec> Controller<'a, S> {
                 problem.into()
             }
             (Ok(()), _) if let Some(why) = object.annotations().get(VALUES_REFUSED) => {
-                Ready::False(Problem::new(VALUES_REFUSED_REASON, why))
+                Ready::False(Problem::new(ProblemKind::ValuesRefused, why))
             }
-            (Ok(()), Some(why)) => Ready::False(Problem::new(NO_NODE_CAN_SERVE, why)),
+            (Ok(()), Some(why)) => Ready::False(Problem::new(ProblemKind::NoNodeCanServe, why)),
             (Ok(()), None) => Ready::True(
                 self.troubles
                     .get(&spec.name(&at))
@@ -311,7 +311,9 @@ impl<'a, S: Spec> Controller<'a, S> {
                     "the operator could not check whether it had already asked to delete this: {}",
                     problem.message
                 );
-                self.resources.warn(object, &problem.reason, &note).await;
+                self.resources
+                    .warn(object, &problem.kind.to_string(), &note)
+                    .await;
             }
             return self.resources.set_finalizer(object, false).await;
         }
@@ -382,7 +384,7 @@ impl<'a, S: Spec> Controller<'a, S> {
             // cost. It adds an entry to the raft log. For a vSwitch, it also makes the agents give
             // up the addresses that they have pre-allocated.
             Some(row) if row.is_used => Err(Problem::new(
-                "InUse",
+                RefusalCode::InUse,
                 "deletion is blocked, because pods still use its addresses; find them with `berthctl allocation list`, and delete them first",
             )),
             Some(_) => Ok(spec.delete(&at).await?),
@@ -415,7 +417,7 @@ impl<'a, S: Spec> Controller<'a, S> {
 /// - The servers were unavailable.
 /// - A claim's address is in use. The claim must take the address soon after the pod releases it.
 fn should_delay_retry(kind: Kind, until: Instant, problem: &Problem) -> bool {
-    let is_in_use = problem.reason.ends_with("InUse") && kind.holds_addresses();
+    let is_in_use = problem.is_in_use() && kind.holds_addresses();
     let passes_soon = problem.is_not_found() || problem.is_unavailable() || is_in_use;
     !passes_soon && Instant::now() < until
 }
@@ -425,9 +427,7 @@ pub(super) fn is_deleted(object: &DynamicObject) -> bool {
 }
 
 pub(super) fn was_applied(object: &DynamicObject) -> bool {
-    let ready = &object.data["status"]["conditions"][0];
-    let reason = ready["reason"].as_str().unwrap_or_default();
-    is_observed(object) && (ready["status"] == "True" || APPLIED_REASONS.contains(&reason))
+    is_observed(object) && Shown::read(object).is_applied()
 }
 
 /// Hashes a ledger row's settings. The hash is stored in the object's status, so that the

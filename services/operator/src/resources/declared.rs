@@ -10,9 +10,11 @@ use kube::core::DynamicObject;
 use serde::Deserialize;
 
 use super::api::{created_wall_ms, has_finalizer, is_observed};
+use super::condition::Shown;
 use super::controller::{is_deleted, is_paused, was_applied};
 use super::spec::Spec;
 use crate::objects::{Metadata, Name, Object};
+use crate::terms::ConditionStatus;
 
 /// The information about a custom resource with the spec type `S` that is reported to the servers.
 #[derive(Deserialize)]
@@ -33,7 +35,7 @@ fn state(object: &DynamicObject) -> DeclaredState {
         DeclaredState::Terminating
     } else if was_applied(object) {
         DeclaredState::Applied
-    } else if is_observed(object) && object.data["status"]["conditions"][0]["status"] == "False" {
+    } else if is_observed(object) && Shown::read(object).status == ConditionStatus::False {
         DeclaredState::Refused
     } else {
         DeclaredState::Pending

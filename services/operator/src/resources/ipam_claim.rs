@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use berth_address::parse;
+use berth_conventions::reason::Reason;
 use berth_proto::v1::{Claim, GetVSwitchRequest, ListTroublesRequest, Trouble};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -171,9 +172,9 @@ fn status(before: &Value, outcome: &Outcome, now: Time) -> Value {
 }
 
 fn reason(trouble: &str) -> &'static str {
-    match trouble {
-        "SubnetFull" | "AddressesCooling" => "SubnetExhausted",
-        "AddressInUse" => "IPAddressConflict",
+    match Reason::named(trouble) {
+        Reason::SubnetFull | Reason::AddressesCooling => "SubnetExhausted",
+        Reason::AddressInUse => "IPAddressConflict",
         _ => "InternalError",
     }
 }

@@ -4,19 +4,20 @@
 use std::collections::HashMap;
 
 use berth_client::Error;
-use berth_proto::v1::{DeleteNodePoolRequest, GetNodePoolRequest, SetNodePoolRequest};
+use berth_proto::v1::{DeleteNodePoolRequest, EniMode, GetNodePoolRequest, SetNodePoolRequest};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::Kind;
-use super::spec::{Problem, Row, Spec, Target, milliseconds, selection_policy};
+use super::problem::Problem;
+use super::spec::{Row, SelectionPolicy, Spec, Target, milliseconds, selection_policy};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NodePool {
-    mode: String,
+    mode: Mode,
     v_switch_options: Vec<String>,
-    v_switch_selection_policy: String,
+    v_switch_selection_policy: Option<SelectionPolicy>,
     draining: Vec<String>,
     #[serde(rename = "securityGroupIDs")]
     security_groups: Vec<String>,
@@ -32,6 +33,15 @@ pub struct NodePool {
     acceleration: bool,
     network_policy: bool,
     network_policy_exempt: bool,
+}
+
+/// How pods use the nodes' ENIs.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+enum Mode {
+    Shared,
+    #[default]
+    Trunk,
+    Exclusive,
 }
 
 // === impl NodePool ===
@@ -63,17 +73,19 @@ impl Spec for NodePool {
     async fn put(&self, at: &Target<'_>, _before: Option<&Row>) -> Result<(), Problem> {
         // Use the same default as `berthctl pool set`. It is lower in exclusive mode, where each
         // warm (pre-allocated) address occupies a whole ENI.
-        let max_idle = if self.mode == "Exclusive" { 1 } else { 10 };
+        let max_idle = if self.mode == Mode::Exclusive { 1 } else { 10 };
+        let mode = match self.mode {
+            Mode::Shared => EniMode::Shared,
+            Mode::Trunk => EniMode::SharedTrunk,
+            Mode::Exclusive => EniMode::Exclusive,
+        };
         let request = SetNodePoolRequest {
             change: at.change(),
             name: self.name(at),
-            mode: match self.mode.as_str() {
-                "Trunk" => "shared+trunk".to_owned(),
-                other => other.to_lowercase(),
-            },
+            mode: mode.into(),
             vswitches: self.v_switch_options.clone(),
             draining: self.draining.clone(),
-            choice: selection_policy(&self.v_switch_selection_policy),
+            choice: selection_policy(self.v_switch_selection_policy),
             security_groups: self.security_groups.clone(),
             min_idle: self.min_idle,
             max_idle: self.max_idle.unwrap_or(self.min_idle.max(max_idle)),

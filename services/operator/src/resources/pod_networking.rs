@@ -11,7 +11,10 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Kind;
-use super::spec::{Problem, Row, Spec, Target, release_policy, selection_policy};
+use super::problem::Problem;
+use super::spec::{
+    ReleaseStrategy, Row, SelectionPolicy, Spec, Target, release_policy, selection_policy,
+};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -37,9 +40,17 @@ struct Selector {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct AllocationType {
-    r#type: String,
-    release_strategy: String,
+    r#type: Allocation,
+    release_strategy: Option<ReleaseStrategy>,
     release_after: String,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+enum Allocation {
+    #[default]
+    Elastic,
+    Fixed,
+    ElasticOnly,
 }
 
 #[derive(Default, Deserialize)]
@@ -51,7 +62,7 @@ struct EniOptions {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct SelectOptions {
-    v_switch_selection_policy: String,
+    v_switch_selection_policy: Option<SelectionPolicy>,
 }
 
 // === impl PodNetworking ===
@@ -97,11 +108,11 @@ impl Spec for PodNetworking {
     async fn put(&self, at: &Target<'_>, _before: Option<&Row>) -> Result<(), Problem> {
         let selector = &self.selector;
         let allocation = &self.allocation_type;
-        let release = release_policy(&allocation.release_strategy, &allocation.release_after);
-        let (allocation_type, release) = match allocation.r#type.as_str() {
-            "Fixed" => ("fixed", release),
-            "ElasticOnly" => ("elastic-only", String::new()),
-            _ => ("elastic", String::new()),
+        let release = release_policy(allocation.release_strategy, &allocation.release_after);
+        let (allocation_type, release) = match allocation.r#type {
+            Allocation::Fixed => ("fixed", release),
+            Allocation::ElasticOnly => ("elastic-only", String::new()),
+            Allocation::Elastic => ("elastic", String::new()),
         };
         let request = SetPodNetworkingRequest {
             change: at.change(),
@@ -111,7 +122,7 @@ impl Spec for PodNetworking {
             namespace_selector: selector_text("namespaceSelector", &selector.namespace_selector)?,
             match_all: selector.match_all,
             vswitches: self.vswitches(at.berth).await?,
-            choice: selection_policy(&self.v_switch_select_options.v_switch_selection_policy),
+            choice: selection_policy(self.v_switch_select_options.v_switch_selection_policy),
             security_groups: self.security_groups.clone(),
             eni_type: self.eni_options.eni_type.to_lowercase(),
             allocation_type: allocation_type.to_owned(),

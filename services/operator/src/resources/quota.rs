@@ -6,7 +6,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Kind;
-use super::spec::{Problem, Row, Spec, Target};
+use super::problem::Problem;
+use super::spec::{Row, Spec, Target};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -7,28 +7,19 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use berth_address::{AddressRange, parse};
 use berth_client::{Client, Error};
 use berth_conventions::input::parse_duration;
-use berth_proto::v1::{Change, DeclaredFact, RefusalCode};
+use berth_proto::v1::{Change, DeclaredFact};
 use kube::core::DynamicObject;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tonic::Code;
 
+use super::problem::{Problem, ProblemKind};
 use super::{Context, Kind};
-use crate::chain;
-use crate::failure::{BAD_REQUEST, FORBIDDEN, Failure};
 
 /// The name of the status field that holds a hash of data from other objects, such as a password
 /// from a Secret. [`Spec::resolve`] reads that data. When the hash changes, the object is applied
 /// again.
 pub const INPUTS: &str = "inputs";
-
-/// The reason in the `Ready` condition when an object has been applied, but no node can serve the
-/// pods that it selects.
-pub const NO_NODE_CAN_SERVE: &str = "NoNodeCanServe";
-
-/// The reason in the `Ready` condition when an object has been applied, but Kubernetes has refused
-/// to update it from the Helm values.
-pub const VALUES_REFUSED_REASON: &str = "ValuesRefused";
 
 /// The spec of one kind of custom resource, with the calls that read, write and delete its row (its
 /// entry) in the ledger.
@@ -146,17 +137,6 @@ pub struct Row {
     pub is_used: bool,
 }
 
-/// The reason why a custom resource is not ready or needs attention.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// A single CamelCase word for the condition's reason, such as "InUse".
-    pub reason: String,
-    /// A description of the cause and how to fix it.
-    pub message: String,
-}
-
-const UNAVAILABLE: &str = "Unavailable";
-
 /// Parses a duration field such as "30s" into milliseconds. Returns 0 if the field is absent.
 pub fn milliseconds(field: &str, text: Option<&str>) -> Result<u64, Problem> {
     let Some(text) = text else { return Ok(0) };
@@ -186,21 +166,45 @@ pub fn ranges(field: &str, texts: &[String]) -> Result<Vec<AddressRange>, Proble
     Ok(read.map_err(|why| Problem::invalid(field, why))?.concat())
 }
 
+/// The field `releaseStrategy`, which says when a static address is released.
+#[derive(Clone, Copy, Deserialize)]
+pub enum ReleaseStrategy {
+    Never,
+    #[serde(rename = "TTL")]
+    Ttl,
+    Delete,
+    ScaleDown,
+}
+
+/// The field `vSwitchSelectionPolicy`, which says how to choose among several vSwitches.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SelectionPolicy {
+    Ordered,
+    Random,
+    Most,
+}
+
 /// Converts `releaseStrategy` and `releaseAfter` into the release policy string of Berth's API.
-pub fn release_policy(strategy: &str, after: &str) -> String {
+pub fn release_policy(strategy: Option<ReleaseStrategy>, after: &str) -> String {
     match strategy {
-        "TTL" => format!("ttl={after}"),
-        "ScaleDown" => "scale-down".to_owned(),
-        other => other.to_lowercase(),
+        None => String::new(),
+        Some(ReleaseStrategy::Never) => "never".to_owned(),
+        Some(ReleaseStrategy::Ttl) => format!("ttl={after}"),
+        Some(ReleaseStrategy::Delete) => "delete".to_owned(),
+        Some(ReleaseStrategy::ScaleDown) => "scale-down".to_owned(),
     }
 }
 
 /// Converts `vSwitchSelectionPolicy` into the name that Berth's API uses.
-pub fn selection_policy(policy: &str) -> String {
-    match policy {
-        "most" => "most-free".to_owned(),
-        other => other.to_owned(),
-    }
+pub fn selection_policy(policy: Option<SelectionPolicy>) -> String {
+    let name = match policy {
+        None => "",
+        Some(SelectionPolicy::Ordered) => "ordered",
+        Some(SelectionPolicy::Random) => "random",
+        Some(SelectionPolicy::Most) => "most-free",
+    };
+    name.to_owned()
 }
 
 // === impl Target ===
@@ -237,74 +241,7 @@ impl Row {
     }
 
     pub fn warning(&self) -> Option<Problem> {
-        (!self.warnings.is_empty()).then(|| Problem::new("Warning", self.warnings.join("; ")))
-    }
-}
-
-// === impl Problem ===
-
-impl Problem {
-    pub fn new(reason: &str, message: impl Into<String>) -> Self {
-        let reason = reason.to_owned();
-        let message = message.into();
-        Self { reason, message }
-    }
-
-    pub fn invalid(field: &str, why: impl std::fmt::Display) -> Self {
-        Self::new("Invalid", format!("{field}: {why}"))
-    }
-
-    /// Creates the `Problem` to report when Berth's servers do not answer a request.
-    pub fn unavailable(why: impl std::fmt::Display) -> Self {
-        let message =
-            format!("{why}. The operator will retry; check that Berth's servers are running");
-        Self::new(UNAVAILABLE, message)
-    }
-
-    /// Creates the problem for a failure to read the Kubernetes object that `field` refers to.
-    pub fn unresolved(field: &str, failure: &Failure) -> Self {
-        let (reason, next) = if failure.has_status(BAD_REQUEST) {
-            ("Invalid", "correct this field")
-        } else if failure.has_status(FORBIDDEN) {
-            (
-                "Forbidden",
-                "run `helm upgrade` to restore the operator's roles",
-            )
-        } else {
-            (UNAVAILABLE, "the operator will retry")
-        };
-        Self::new(reason, format!("{field}: {}; {next}", chain(failure)))
-    }
-
-    /// Returns true if Berth's servers or Kubernetes could not be reached, so the state of the
-    /// ledger row is unknown.
-    pub fn is_unavailable(&self) -> bool {
-        self.reason == UNAVAILABLE
-    }
-
-    /// Returns true if the ledger row, or something that it refers to, does not exist.
-    pub fn is_not_found(&self) -> bool {
-        self.reason == format!("{:?}", RefusalCode::NotFound)
-    }
-}
-
-impl From<Error> for Problem {
-    fn from(error: Error) -> Self {
-        use RefusalCode::{Busy, DeadlineTooShort, NotLeader, OutcomeUnknown};
-        let transient = [NotLeader, Busy, OutcomeUnknown, DeadlineTooShort];
-        if let Error::Protocol { code, .. } = &error
-            && [Code::OutOfRange, Code::ResourceExhausted].contains(code)
-        {
-            return Self::invalid(
-                "spec",
-                format_args!("it is too large for Berth; shorten its lists and texts ({error})"),
-            );
-        }
-        match error.refusal() {
-            Some(refusal) if !transient.contains(&refusal.code()) => {
-                Self::new(&format!("{:?}", refusal.code()), &refusal.message)
-            }
-            _ => Self::unavailable(error),
-        }
+        (!self.warnings.is_empty())
+            .then(|| Problem::new(ProblemKind::Warning, self.warnings.join("; ")))
     }
 }

@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 
 use super::Kind;
 use super::outside::Outside;
-use super::spec::{Problem, Row, Spec, Target, milliseconds, ranges, texts};
+use super::problem::{Problem, ProblemKind};
+use super::spec::{Row, Spec, Target, milliseconds, ranges, texts};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -93,7 +94,7 @@ impl Spec for VSwitch {
                     "a vSwitch with this name already exists in Berth with {field} {found}, which cannot be changed; \
                      re-create this object with that {field}, or with another name"
                 );
-                return Err(Problem::new("Conflict", message));
+                return Err(Problem::new(ProblemKind::Conflict, message));
             }
         }
         if !at.is_owner {
@@ -177,7 +178,7 @@ impl VSwitch {
             "the existing vSwitch excludes {lost}, but this object does not; add it to spec.exclude, \
              or run `berthctl vswitch set NAME --remove-exclude {lost}`"
         );
-        Err(Problem::new("Conflict", message))
+        Err(Problem::new(ProblemKind::Conflict, message))
     }
 
     /// Returns the addresses that Berth excludes automatically, such as the gateway and those that

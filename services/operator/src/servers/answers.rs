@@ -6,7 +6,7 @@ use berth_client::Client;
 use berth_conventions::rebuild::OPERATOR;
 use berth_disks::{Disk, State};
 use berth_operator_planner::{Facts, Leader, Member, Recovery};
-use berth_proto::v1::{self, ListNodesRequest};
+use berth_proto::v1::{self, ListNodesRequest, MemberRole};
 use futures::future;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::ResourceExt;
@@ -37,13 +37,16 @@ pub async fn ask_leader(berth: &Client) -> Option<Leader> {
         Member {
             id: member.id,
             name: member.name.clone(),
-            is_voter: member.role == "voter",
+            is_voter: member.role() == MemberRole::Voter,
             is_in_contact: leads || member.recently_active,
             // A member reports a `history_revision` of 0 while part of the history is missing.
             is_caught_up: has_log && member.history_revision > 0,
         }
     };
-    let members = list.members.iter().filter(|own| own.role != "registered");
+    let members = list
+        .members
+        .iter()
+        .filter(|member| member.role() != MemberRole::Registered);
     let members = Vec::from_iter(members.map(describe));
     // A new leader has no name in the member list until it has registered itself. Treat the list as
     // incomplete until then, and return `None`.

@@ -11,6 +11,7 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
 use crate::failure::{Failure, with_timeout};
+use crate::terms::{Comparison, ConditionStatus, TaintEffect, readiness};
 
 /// The Node label by which a volume's node affinity pins it to one node.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -61,21 +62,10 @@ pub async fn list(api: &Api<Node>) -> Result<Vec<Arc<Node>>, Failure> {
     }
 }
 
-fn readiness(node: &Node) -> &str {
-    let mut conditions = node
-        .status
-        .iter()
-        .flat_map(|status| &status.conditions)
-        .flatten();
-    conditions
-        .find(|condition| condition.type_ == "Ready")
-        .map_or("Unknown", |condition| &condition.status)
-}
-
 /// Returns true if the node's kubelet has stopped reporting, so that its `Ready` condition is
 /// `Unknown`. A node that reports `False` does not count, because it may just be waiting for Berth.
 pub fn is_unreachable(node: &Node) -> bool {
-    readiness(node) == "Unknown"
+    matches!(readiness(node), None | Some(ConditionStatus::Unknown))
 }
 
 /// Describes the node for the planner. `pod` is the template of the servers' pods.
@@ -88,8 +78,8 @@ pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
     }
     for taint in taints(node) {
         let mut tolerations = pod.tolerations.iter().flatten();
-        let is_tolerated =
-            taint.effect == "PreferNoSchedule" || tolerations.any(|own| tolerates(own, taint));
+        let is_tolerated = TaintEffect::PreferNoSchedule == taint.effect.as_str().into()
+            || tolerations.any(|toleration| tolerates(toleration, taint));
         if !is_tolerated && !IMPLIED_TAINTS.contains(&taint.key.as_str())
             || REMOVAL_TAINTS.contains(&taint.key.as_str())
         {
@@ -111,7 +101,7 @@ pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
     }
     planner::Node {
         obstacles,
-        is_ready: readiness(node) == "True",
+        is_ready: readiness(node) == Some(ConditionStatus::True),
         addresses: addresses(node),
         ..planner::Node::default()
     }
@@ -172,13 +162,13 @@ fn is_satisfied(requirement: &NodeSelectorRequirement, found: Option<&String>) -
     let values = requirement.values.as_deref().unwrap_or_default();
     let number = |text: Option<&String>| text?.parse::<i64>().ok();
     let numbers = number(found).zip(number(values.first()));
-    match requirement.operator.as_str() {
-        "In" => found.is_some_and(|found| values.contains(found)),
-        "NotIn" => found.is_none_or(|found| !values.contains(found)),
-        "DoesNotExist" => found.is_none(),
-        "Gt" => numbers.is_some_and(|(found, limit)| found > limit),
-        "Lt" => numbers.is_some_and(|(found, limit)| found < limit),
-        _ => found.is_some(),
+    match requirement.operator.as_str().into() {
+        Comparison::In => found.is_some_and(|found| values.contains(found)),
+        Comparison::NotIn => found.is_none_or(|found| !values.contains(found)),
+        Comparison::DoesNotExist => found.is_none(),
+        Comparison::Gt => numbers.is_some_and(|(found, limit)| found > limit),
+        Comparison::Lt => numbers.is_some_and(|(found, limit)| found < limit),
+        Comparison::Exists | Comparison::Other => found.is_some(),
     }
 }
 
@@ -192,7 +182,8 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
             .effect
             .as_ref()
             .is_none_or(|effect| *effect == taint.effect)
-        && (toleration.operator.as_deref() == Some("Exists") || toleration.value == taint.value)
+        && (toleration.operator.as_deref().map(Comparison::from) == Some(Comparison::Exists)
+            || toleration.value == taint.value)
 }
 
 pub fn hostname(node: &Node) -> &str {

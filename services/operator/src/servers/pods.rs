@@ -7,6 +7,7 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::node_of;
+use crate::terms::{ConditionStatus, ConditionType};
 
 /// An annotation that the operator sets on the servers' pods, to tell each server how to start. It
 /// is `new` on the pod that creates the cluster, and afterwards `existing` on all pods. During a
@@ -29,9 +30,10 @@ const FAILURES: [&str; 3] = ["Err", "BackOff", "Invalid"];
 
 pub fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.iter().flat_map(|status| &status.conditions);
-    conditions
-        .flatten()
-        .any(|own| own.type_ == "Ready" && own.status == "True")
+    conditions.flatten().any(|condition| {
+        ConditionType::Ready == condition.type_.as_str().into()
+            && ConditionStatus::True == condition.status.as_str().into()
+    })
 }
 
 /// Describes the pod for the planner.
@@ -79,7 +81,8 @@ fn failure(pod: &Pod) -> Option<String> {
     let container = status.container_statuses.into_iter().flatten().next();
     let state = container.and_then(|own| own.state).unwrap_or_default();
     let mut conditions = status.conditions.into_iter().flatten();
-    let unscheduled = conditions.find(|own| own.type_ == "PodScheduled");
+    let unscheduled =
+        conditions.find(|condition| ConditionType::PodScheduled == condition.type_.as_str().into());
     let reason = (state.waiting.and_then(|own| own.reason))
         .or(state.terminated.and_then(|own| own.reason))
         .or(unscheduled.and_then(|own| own.reason))

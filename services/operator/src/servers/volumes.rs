@@ -16,6 +16,7 @@ use super::apis::{Apis, delete};
 use super::nodes::{self, HOSTNAME};
 use crate::failure::{Failure, with_timeout};
 use crate::runner::TaskError;
+use crate::terms::{Comparison, Phase};
 
 /// The provisioner of the StorageClass whose volumes the operator creates as folders on the nodes.
 const PROVISIONER: &str = "berth.io/host-path";
@@ -61,7 +62,7 @@ fn is_released(volume: &PersistentVolume) -> bool {
     volume
         .status
         .iter()
-        .any(|status| status.phase.as_deref() == Some("Released"))
+        .any(|status| Phase::of(status.phase.as_deref()) == Phase::Released)
 }
 
 /// Describes a server's PVC and its volume for the planner.
@@ -132,8 +133,9 @@ fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
         return None;
     };
     let mut all = term.match_expressions.iter().flatten();
-    let by_host =
-        all.find(|requirement| requirement.key == HOSTNAME && requirement.operator == "In")?;
+    let by_host = all.find(|requirement| {
+        requirement.key == HOSTNAME && Comparison::In == requirement.operator.as_str().into()
+    })?;
     match by_host.values.as_deref()? {
         [hostname] => Some(hostname),
         _ => None,

@@ -19,6 +19,7 @@ use super::cleanup;
 use crate::arguments::Arguments;
 use crate::failure::{Failure, with_timeout};
 use crate::run::shutdown_signal;
+use crate::terms::{ConditionStatus, readiness};
 use crate::{Error, chain, cluster};
 
 /// How often the awaited condition is checked.
@@ -200,11 +201,6 @@ pub(super) async fn nodes_down(kubernetes: &kube::Client) -> kube::Result<usize>
     let nodes = Api::<Node>::all(kubernetes.clone())
         .list(&ListParams::default().labels(&supported_selector()))
         .await?;
-    let conditions = nodes
-        .into_iter()
-        .filter_map(|node| node.status?.conditions)
-        .flatten();
-    Ok(conditions
-        .filter(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
-        .count())
+    let is_unreachable = |node: &&Node| readiness(node) == Some(ConditionStatus::Unknown);
+    Ok(nodes.iter().filter(is_unreachable).count())
 }

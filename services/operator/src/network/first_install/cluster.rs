@@ -18,6 +18,7 @@ use crate::failure::{Failure, with_timeout};
 use crate::network::{calico, other_network, service_cidrs, surroundings};
 use crate::resources::{Kind, Resources};
 use crate::subnets::is_managed;
+use crate::terms::{ConditionStatus, ObjectKind, Phase, readiness};
 use berth_operator_node::declared_ranges;
 use berth_operator_node::network_probe::Survey;
 
@@ -216,7 +217,7 @@ impl Cluster {
             .iter()
             .flatten()
             .any(|container| container.name == SURVEY);
-        self.has_agents |= !has_survey || status.phase.as_deref() == Some("Running");
+        self.has_agents |= !has_survey || Phase::of(status.phase.as_deref()) == Phase::Running;
         let mut containers = status.init_container_statuses.iter().flatten();
         let state = containers
             .find(|container| container.name == SURVEY)
@@ -248,11 +249,10 @@ impl Cluster {
             let words: Vec<String> = serde_json::from_str(list).unwrap_or_default();
             self.add_cluster_cidrs(&words);
         }
-        let status = node.status.unwrap_or_default();
-        let mut conditions = status.conditions.iter().flatten();
-        if conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown") {
+        if readiness(&node) == Some(ConditionStatus::Unknown) {
             self.surveys.remove(&name);
         }
+        let status = node.status.unwrap_or_default();
         self.hosts.extend(networks(
             status
                 .addresses
@@ -277,7 +277,8 @@ impl Cluster {
     pub fn add_pod(&mut self, pod: Pod) {
         let name = format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
         let mut owners = pod.owner_references().iter();
-        if let Some(owner) = owners.find(|owner| owner.kind == "DaemonSet")
+        if let Some(owner) =
+            owners.find(|owner| ObjectKind::DaemonSet == owner.kind.as_str().into())
             && let Some(started_s) = running_since_s(&pod)
         {
             self.pods_started_s

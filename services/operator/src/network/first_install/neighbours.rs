@@ -6,6 +6,8 @@ use k8s_openapi::api::core::v1::{Container, PodSpec};
 use kube::ResourceExt;
 use serde_json::json;
 
+use crate::terms::ObjectKind;
+
 /// A DaemonSet whose name contains one of these strings belongs to a known pod network. Berth waits
 /// for such a DaemonSet to write its CNI configuration, however long that takes.
 const NETWORKS: [&str; 11] = [
@@ -170,7 +172,7 @@ pub fn calico_conflict(set: &DaemonSet) -> Option<String> {
         let command = if set
             .owner_references()
             .iter()
-            .any(|owner| owner.kind == "Installation")
+            .any(|owner| ObjectKind::Installation == owner.kind.as_str().into())
         {
             let path = format!("/spec/calicoNetwork/nodeAddressAutodetection{family}");
             let patch = json!([{"op": "add", "path": path, "value": {field: value}}]);

@@ -4,7 +4,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use berth_client::{Client, Error};
-use berth_proto::v1::{Claim, GetClaimRequest, ListClaimsRequest, ListHistoryRequest, RefusalCode};
+use berth_proto::v1::{
+    Claim, ClaimState, GetClaimRequest, ListClaimsRequest, ListHistoryRequest, RefusalCode, RowKind,
+};
 
 use crate::resources::spec::Versions;
 
@@ -17,6 +19,8 @@ const EVENTS_MAX: u64 = 100_000;
 const CHANGED_CLAIMS_MAX: usize = 500;
 /// The number of events to request per page of the history.
 const PAGE_SIZE: u32 = 500;
+/// The name of the command that transfers a claim, which the history gives as the event's cause.
+const TRANSFER: &str = "transfer-claim";
 
 /// Brings `versions` up to date with the claims in the ledger. Instead of the whole claim, it
 /// stores the value that `summarize` computes from the claim. If `summarize` returns `None`, the
@@ -50,7 +54,7 @@ pub async fn update<T>(
         // Some claims change without a history event, so read them again at the next resync. A
         // claim that is being handed over to a new pod leaves that state by itself. An egress
         // claim's lists of pods and announcing nodes can change at any time.
-        let is_volatile = claim.state == "handover" || claim.egress.is_some();
+        let is_volatile = claim.state() == ClaimState::Handover || claim.egress.is_some();
         let name = claim.name.clone();
         if let Some(summary) = summarize(claim) {
             passing.extend(is_volatile.then(|| name.clone()));
@@ -115,11 +119,11 @@ async fn changed_claims(
         for event in page.groups {
             // A transfer renames a claim, but the event contains only one of the two names. So give
             // up, and let the caller read all claims.
-            if event.cause.starts_with("transfer") {
+            if event.cause == TRANSFER {
                 return None;
             }
             let changes = event.changes.into_iter();
-            let of_claims = changes.filter(|change| change.kind == "claim");
+            let of_claims = changes.filter(|change| change.kind() == RowKind::Claim);
             names.extend(of_claims.map(|change| change.key));
             if names.len() > CHANGED_CLAIMS_MAX {
                 return None;

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::IpClaim;
 use crate::resources::pod_networking::selector_text;
-use crate::resources::spec::{Problem, Row, Spec, Target};
+use crate::resources::problem::{Problem, ProblemKind};
+use crate::resources::spec::{Row, Spec, Target};
 
 /// The most pod names to list in the object's status, to keep it small. `berthctl claim show` lists
 /// the rest.
@@ -43,7 +44,7 @@ impl Egress {
                  then delete this one",
                 settings[field]
             );
-            return Err(Problem::new("Conflict", message));
+            return Err(Problem::new(ProblemKind::Conflict, message));
         }
         let request = SetEgressClaimRequest {
             change: at.change(),

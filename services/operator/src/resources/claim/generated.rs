@@ -37,7 +37,8 @@ use crate::resources::compact::CompactObject;
 use crate::resources::condition::Ready;
 use crate::resources::controller::{is_deleted, is_paused};
 use crate::resources::deletion::{Cause, find_cause};
-use crate::resources::spec::{Problem, Row, Spec, Versions};
+use crate::resources::problem::{Problem, ProblemKind};
+use crate::resources::spec::{Row, Spec, Versions};
 use crate::resources::tenants::hide_holder;
 use crate::resources::{Context, DEBOUNCE, Kind};
 use crate::servers::was_ledger_complete;
@@ -496,9 +497,9 @@ impl Generator<'_> {
                 return self.report(&object, &problem.into(), None).await;
             };
             match self.delete(&object, &claim).await {
-                Err(problem) if problem.reason == "Invalid" => {
+                Err(problem) if problem.kind == RefusalCode::Invalid.into() => {
                     self.resources
-                        .warn(&object, &problem.reason, &problem.message)
+                        .warn(&object, &problem.kind.to_string(), &problem.message)
                         .await;
                 }
                 Err(problem) if !problem.is_not_found() => {
@@ -537,7 +538,7 @@ impl Generator<'_> {
         let is_current = self.resources.is_current(object).await;
         if !is_current.map_err(|failure| Problem::unresolved("metadata", &failure))? {
             return Err(Problem::new(
-                "Outdated",
+                ProblemKind::Outdated,
                 "the object has changed; the operator will retry",
             ));
         }
