@@ -171,6 +171,10 @@ impl Recording {
                 (VIOLATIONS, 0.0),
                 (r#"berth_build{job="small"}"#, 1.0),
                 (r#"berth_raft_member_active{job="small",member="1"}"#, 1.0),
+                (
+                    r#"berth_raft_member_name{job="small",member="2",server="b"}"#,
+                    1.0,
+                ),
             ]
             .map(|(series, value)| (series.to_owned(), value)),
         );
@@ -179,7 +183,6 @@ impl Recording {
             (LEADS, 0.0, &["NoOperatorLeads"]),
             (VIOLATIONS, 1.0, &["InvariantViolated"]),
             (SECOND_MEMBER, 1.0, &["ServerMissing"]),
-            // This leader exports no names, like one of an earlier release.
             (SECOND_MEMBER, 0.0, &["MemberSilent"]),
             (TASK, 1.0, &["TaskFailing"]),
         ] {
