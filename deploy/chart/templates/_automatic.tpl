@@ -14,7 +14,7 @@ into the cluster, and so must assume that.
 
 {{/* Fails if the values ask for a chosen subnet where Berth cannot choose one. */}}
 {{- define "berth.checkAutomatic" }}
-{{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
+{{- $recorded := include "berth.recordedChoice" . | fromJson }}
 {{- $hasNoTunnel := or (include "berth.hasCloud" .) (eq (toString (include "berth.choice" . | fromJson | default $recorded).overlay) "off") }}
 {{- $remedy := "set the pods' subnet, for example with --set subnets[0].cidr=10.144.0.0/16; on Alibaba Cloud set cloud.vSwitches; or set network.mode=secondary" }}
 {{- if and .Values.defaultSubnet $hasNoTunnel }}

@@ -65,7 +65,7 @@
 {{- with include "berth.effectiveBeside" . }}
   {{- $beside := fromJson . }}
   {{- $orEnd := "If there is no other pod network any more, set network.beside.cidrs=none,network.beside.serve=all" }}
-  {{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" $.Release.Namespace "berth-node") | fromJson }}
+  {{- $recorded := include "berth.recordedChoice" $ | fromJson }}
   {{- if include "berth.hasCloud" $ }}
     {{- fail (printf "network.beside does not work with a cloud's ENIs; use subnets in place of the cloud's values. %s" $orEnd) }}
   {{- end }}

@@ -1,6 +1,6 @@
 {{/* The main plugin's type, as far as the values or the record tell. */}}
 {{- define "berth.mainPlugin" }}
-{{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
+{{- $recorded := include "berth.recordedChoice" . | fromJson }}
 {{- $choice := include "berth.choice" . | fromJson | default $recorded }}
 {{- dig "plugin" "type" "berth-cni" $choice }}
 {{- end }}

@@ -6,7 +6,7 @@ With `helm upgrade --reuse-values` these templates see the values.yaml of the fi
 {{- define "berth.choice" }}
 {{- $network := .Values.network }}
 {{- $plugin := deepCopy ($network.plugin | default dict) }}
-{{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
+{{- $recorded := include "berth.recordedChoice" . | fromJson }}
 {{- $choice := dict }}
 {{- $staysSecondary := and (not (.Values.cloud).vSwitches) (eq (dig "plugin" "type" "" $recorded | toString) "none") }}
 {{- if and (include "berth.isVpc" .) (not $staysSecondary) }}
@@ -39,6 +39,24 @@ With `helm upgrade --reuse-values` these templates see the values.yaml of the fi
   {{- include "berth.checkOptions" (list $network .) }}
 {{- end }}
 {{- toJson $choice }}
+{{- end }}
+
+{{/* The choice that the operator has recorded, as JSON; {} if there is none. */}}
+{{- define "berth.recordedChoice" }}
+{{- (include "berth.configMapData" (list . "berth-node") | fromJson).choice | default "{}" }}
+{{- end }}
+
+{{/*
+Takes the chart's context and the name of a ConfigMap in the release's namespace. Returns its data as JSON; {} if it is missing.
+The context remembers the answer, because the templates ask about sixty times, and each lookup calls the API server twice.
+*/}}
+{{- define "berth.configMapData" }}
+{{- $root := first . }}
+{{- $key := print "configmap/" (last .) }}
+{{- if not (hasKey $root $key) }}
+  {{- $_ := set $root $key (lookup "v1" "ConfigMap" $root.Release.Namespace (last .) | dig "data" dict | toJson) }}
+{{- end }}
+{{- get $root $key }}
 {{- end }}
 
 {{/* The default of releases without network.mode. */}}
@@ -86,7 +104,7 @@ With `helm upgrade --reuse-values` these templates see the values.yaml of the fi
 {{/* While there is no record, `helm upgrade` still sees what the release before it had. */}}
 {{- define "berth.unrecordedChoice" }}
 {{- $choice := dict }}
-{{- range $file, $text := dig "data" dict (lookup "v1" "ConfigMap" .Release.Namespace "berth-network") }}
+{{- range $file, $text := include "berth.configMapData" (list . "berth-network") | fromJson }}
   {{- if eq $file "network.json" }}
     {{- $choice = (fromJson $text).choice | default dict }}
   {{- else if hasSuffix ".conflist" $file }}
@@ -134,7 +152,7 @@ With `helm upgrade --reuse-values` these templates see the values.yaml of the fi
 
 {{/* Not empty if Berth serves only secondary networks, by the values or the record. */}}
 {{- define "berth.isSecondary" }}
-{{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
+{{- $recorded := include "berth.recordedChoice" . | fromJson }}
 {{- if eq (dig "plugin" "type" "" (include "berth.choice" . | fromJson | default $recorded) | toString) "none" }}true{{ end }}
 {{- end }}
 
@@ -176,7 +194,7 @@ upgrade of a bridge cluster, whose agents need none of these variables.
 
 {{/* Empty for berth-cni without a mode. It has always used the link of the default route, and an upgrade must not move its pods to another. */}}
 {{- define "berth.usesNodeAddress" }}
-{{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
+{{- $recorded := include "berth.recordedChoice" . | fromJson }}
 {{- $plugin := (include "berth.choice" . | fromJson | default $recorded).plugin | default dict }}
 {{- if or (ne (toString $plugin.type) "berth-cni") (has (toString $plugin.mode) (list "overlay" "routed")) }}true{{ end }}
 {{- end }}

@@ -12,7 +12,7 @@
 
 {{/* Fails for such keys, and for network.bgp, where they would do nothing. */}}
 {{- define "berth.checkOutside" }}
-{{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
+{{- $recorded := include "berth.recordedChoice" . | fromJson }}
 {{- $type := dig "plugin" "type" "berth-cni" (include "berth.choice" . | fromJson | default $recorded) | toString }}
 {{- $used := list }}
 {{- range $path, $subnet := include "berth.subnetsByPath" . | fromJson }}
