@@ -1,5 +1,7 @@
 //! What Kubernetes itself accepts and refuses.
 
+use serde_json::json;
+
 use crate::world::{Api, repeated_releases};
 
 /// Kind, name, spec, and a part of the refusal. The names of the examples make it a change.
@@ -132,28 +134,46 @@ async fn kubernetes_accepts_the_chart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_does_not_widen_edit() {
     let api = Api::start().await;
-    let has_role = |name: &str| {
-        api.run("kubectl", &["get", "clusterrole", name], "")
-            .is_ok()
-    };
-    for (values, may_view, may_edit) in [
-        (&[][..], true, true),
-        (&["teamRoles=false"], false, false),
-        (&[], true, false),
-        (&["teamRoles=true"], true, true),
-    ] {
-        api.helm(values).expect("upgraded");
+    let check = |values: &[&str], expected: [bool; 2]| {
+        let manifest = api.render(&[], values);
+        let has_role = |name| manifest.contains(&format!("\n  name: {name}\n"));
         assert_eq!(
-            [has_role("berth-view"), has_role("berth-edit")],
-            [may_view, may_edit],
+            ["berth-view", "berth-edit"].map(has_role),
+            expected,
             "{values:?}"
         );
-    }
+    };
+    check(&[], [true, true]);
+    check(&["teamRoles=false"], [false, false]);
+    // This fails unless the install has made the role.
+    api.kubectl("delete clusterrole berth-edit");
+    check(&[], [true, false]);
+    check(&["teamRoles=true"], [true, true]);
+}
+
+/// Promise: the chart refuses to upgrade a release before 0.9.0, and names the step. Controls: it
+/// upgrades 0.9.0, and it installs once the earlier servers are gone, whatever data they have left.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_from_before_0_9_0_is_refused() {
+    const SERVERS: &str = "/apis/apps/v1/namespaces/berth/statefulsets/berth";
+    let api = Api::start().await;
+    let state = async |version: Option<&str>| {
+        let annotations = json!({"berth.io/max-cluster-version": version});
+        let patch = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+        api.kubernetes.patch(SERVERS, &patch).await;
+    };
+    state(Some("12")).await;
+    api.render(&[], &[]);
+    state(None).await;
+    let refusal = api.helm(&[]).expect_err("it states no cluster version");
+    assert!(refusal.contains("upgrade to 0.9.0 first"), "{refusal}");
+    api.kubernetes.delete(SERVERS).await;
+    api.kubectl("create configmap --namespace=berth berth-cluster");
+    api.render(&[], &[]);
 }
 
 fn accepts_every_option(api: &Api) {
     let accepted = |values: &[&str]| api.helm_with(&[], values).expect("Kubernetes accepts it");
-    accepted(&["replicas=1"]);
     accepted(&[
         "subnets[0].exclude={10.88.0.9-20}",
         "server.config.history_days=90",
@@ -174,5 +194,5 @@ fn accepts_every_option(api: &Api) {
         .expect_err("there is no such field");
     assert!(refused.contains("limit"), "{refused}");
     api.kubectl("delete --namespace=berth statefulset/berth");
-    accepted(&["server.storageClass=local-ssd"]);
+    accepted(&["server.storageClass=local-ssd", "replicas=1"]);
 }

@@ -1,9 +1,12 @@
 //! Deleted objects and definitions.
 
-use berth_proto::v1::ReleaseClaimRequest;
+use berth_proto::v1::{ClaimState, ReleaseClaimRequest};
 use berth_testkit::process::binary;
 
 use crate::world::{World, path};
+
+const DEFINITION: &str =
+    "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/ipclaims.berth.io";
 
 /// Promise: a deleted definition and a renamed object free no address. A deleted object does (negative control), but not before its pod is gone.
 #[tokio::test(flavor = "multi_thread")]
@@ -12,9 +15,10 @@ async fn only_a_deleted_object_deletes_its_row() {
     let (api, _operator) = (&world.api, world.operator(&[]));
     api.reason("ipclaims/db-0", "Applied").await;
     let id = world.claim("db-0").await.expect("there").id;
+    let definition = api.kubernetes.get(DEFINITION).await.expect("installed");
     api.kubectl("delete crd ipclaims.berth.io");
     api.event("ipclaims.berth.io", "DefinitionMissing").await;
-    api.helm(&[]).expect("the definition is back");
+    api.create_again(DEFINITION, definition).await;
     api.await_definitions().await;
     api.apply_examples();
     api.reason("ipclaims/db-0", "Applied").await;
@@ -54,7 +58,7 @@ async fn no_finalizer_stays() {
     api.kubernetes.delete(&path("ipclaims/db-0")).await;
     api.gone("ipclaims/db-0").await;
     let claim = world.claim("db-0").await.expect("it stays");
-    assert_eq!(claim.state, "bound");
+    assert_eq!(claim.state(), ClaimState::Bound);
     assert!(claim.is_ending, "the ledger has recorded the deletion");
 
     world.cluster.members()[0].kill().expect("killed");

@@ -273,7 +273,7 @@ async fn a_later_policy_keeps_only_berths_users(world: &World) {
 async fn the_notes_warn_of_a_takeover() {
     let api = Api::start().await;
     let warns = |values: &[&str]| {
-        let notes = api.helm(values).expect("accepted");
+        let notes = api.notes(values);
         assert!(notes.contains("kubectl berth login"), "{notes}");
         notes.contains("takes ALL new pods")
     };

@@ -45,6 +45,12 @@ async fn upgrade(api: &Api, values: &[&str]) -> (String, Value) {
     outcome(api).await
 }
 
+/// Like [`upgrade`], but only of the ConfigMap from which the operator computes the network.
+async fn upgrade_values(api: &Api, values: &[&str]) -> (String, Value) {
+    api.upgrade_only("network.yaml", values);
+    outcome(api).await
+}
+
 /// `helm template | kubectl apply`, of the one template that matters here.
 async fn apply(api: &Api, values: &str) -> (String, Value) {
     let words = format!(
@@ -90,7 +96,7 @@ async fn a_new_cluster_gets_the_overlay() {
         );
         api.kubectl("create configmap --namespace=berth berth-ca");
         assert_eq!(outcome(&api).await, first);
-        assert_eq!(upgrade(&api, &["network.mode=overlay"]).await, first);
+        assert_eq!(upgrade_values(&api, &["network.mode=overlay"]).await, first);
         assert_eq!(data_path(&api).await, "auto");
     }
 }

@@ -154,14 +154,14 @@ async fn policies_reach_the_servers() {
     .await;
 }
 
-/// Promise: an upgrade enforces nothing and says how to. An operator with the old rights reports the rest, and the policies once it may.
+/// Promise: an upgrade enforces nothing and says how to. An operator without the rights reports the rest, and the policies once it may.
 /// A choice reaches the running operator's servers, and outlives the value.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_waits_for_a_choice() {
     let api = Api::start().await;
     api.kubectl("create configmap --namespace=berth berth-cluster");
     api.apply(POLICY).expect("accepted");
-    let notes = api.helm(&[]).expect("accepted");
+    let notes = api.notes(&[]);
     assert!(notes.contains("--set network.policy=audit"), "{notes}");
     let role = api.kubectl("get clusterrole/berth-operator --output=json");
     let replace = |role: &str| {
@@ -188,10 +188,11 @@ async fn an_upgrade_waits_for_a_choice() {
     .await;
     assert_eq!(recorded_mode(&api), "");
 
-    api.helm(&["network.policy=audit"]).expect("accepted");
+    api.upgrade_only("network.yaml", &["network.policy=audit"]);
     begun(&sink, true, NetworkPolicyMode::Audit).await;
-    let notes = api.helm(&[]).expect("accepted");
+    let notes = api.notes(&[]);
     assert!(notes.contains("only audited"), "{notes}");
+    api.upgrade_only("network.yaml", &[]);
     operator.stop().await;
     let sink = Sink::start().await;
     let _next = self::operator(&api, &sink);
@@ -219,7 +220,7 @@ async fn a_node_looks_up_its_own_pods() {
     ];
     let refusal = api.run("kubectl", &read, "").expect_err("it has no right");
     assert!(refusal.contains("Forbidden"), "{refusal}");
-    api.helm(&["agent.podSource=api-server"]).expect("accepted");
+    api.upgrade_only("agent.yaml", &["agent.podSource=api-server"]);
     let folder = tempfile::tempdir().expect("a folder");
     let paths = [
         "socket",

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use crate::world::{Api, World, path};
 
 const SERVICE: &str = "/api/v1/namespaces/berth/services/berth-0";
+const BINDING: &str =
+    "/apis/rbac.authorization.k8s.io/v1/namespaces/berth/rolebindings/berth-agent";
 const CLEAN_UP: &str = "/apis/apps/v1/namespaces/berth/daemonsets/berth-cleanup";
 
 /// Deletes the chart's objects in the manifest's order. The admission policies stay, because the
@@ -96,9 +98,10 @@ async fn verdict_after(api: &Api, event: impl FnOnce()) -> String {
 async fn only_a_deleted_daemon_set_hands_a_node_back() {
     let api = Api::start().await;
     assert_eq!(verdict_after(&api, || {}).await, "");
+    let binding = api.kubernetes.get(BINDING).await.expect("installed");
     let refuse = || drop(api.kubectl("delete rolebinding berth-agent --namespace=berth"));
     assert_eq!(verdict_after(&api, refuse).await, "");
-    api.helm(&[]).expect("the rights are back");
+    api.create_again(BINDING, binding).await;
     assert_eq!(
         verdict_after(&api, || delete_manifest(&api)).await,
         "deleted"

@@ -1,4 +1,5 @@
-//! Empties an API server that has no controllers. An untouched install of the chart can stay.
+//! Empties an API server that has no controllers. An untouched install of the chart can stay,
+//! and a changed one can be restored without Helm.
 //!
 //! Namespaces stay, without their labels. So do Berth's definitions and its admission policy, as
 //! after `helm uninstall`: the definitions are costly to load, and the policy does not work again
@@ -23,16 +24,15 @@ const BUILT_IN: [&str; 5] = [
     "prioritylevelconfigurations",
 ];
 
-/// The resource versions of the objects that an install of the chart has written. Each write to an
-/// object gives it a new version, so these show whether a test has touched the install.
-#[derive(Default)]
-pub struct Install(BTreeSet<String>);
+/// The objects that an install of the chart has written, in Helm's order. Each write to an object
+/// gives it a new resource version, so the versions show whether a test has touched the install.
+pub struct Install(Vec<Object>);
 
 struct Object {
     /// The path of its API group.
     group: String,
     plural: String,
-    metadata: Value,
+    body: Value,
 }
 
 /// Kinds of objects, each as the path of its API group and its plural name.
@@ -42,43 +42,70 @@ impl Object {
     fn kind(&self) -> (String, String) {
         (self.group.clone(), self.plural.clone())
     }
+
+    fn metadata(&self) -> &Value {
+        &self.body["metadata"]
+    }
+
+    fn version(&self) -> u64 {
+        let version = text(&self.metadata()["resourceVersion"]);
+        version.parse().expect("etcd's revision")
+    }
+
+    /// Returns the path at which objects like this one are created.
+    fn collection(&self) -> String {
+        let Self { group, plural, .. } = self;
+        match self.metadata()["namespace"].as_str() {
+            Some(namespace) => format!("{group}/namespaces/{namespace}/{plural}"),
+            None => format!("{group}/{plural}"),
+        }
+    }
+
+    fn path(&self) -> String {
+        format!("{}/{}", self.collection(), text(&self.metadata()["name"]))
+    }
 }
 
 impl Install {
     /// Call it right after the install.
     pub async fn record(kubernetes: &Kubernetes) -> Self {
-        let objects = list_all(kubernetes).await;
-        let namespace = kubernetes.get("/api/v1/namespaces/berth").await;
-        let namespace = namespace.expect("Helm has made it");
-        let all = objects.iter().map(|object| &object.metadata);
-        Self(all.chain([&namespace["metadata"]]).map(version).collect())
+        let mut objects = list_all(kubernetes).await;
+        objects.sort_by_key(Object::version);
+        Self(objects)
     }
 
-    fn has(&self, metadata: &Value) -> bool {
-        self.0.contains(&version(metadata))
+    /// Writes the objects that are missing or changed. Call it after [`reset`].
+    pub async fn restore(&mut self, kubernetes: &Kubernetes) {
+        for object in &mut self.0 {
+            // The admission policies notice a little later that their parameters are deleted.
+            let what = format!("{} is restored", object.path());
+            object.body = eventually(&what, async || write(kubernetes, object).await).await;
+        }
     }
 
-    fn is_intact(&self, objects: &[Object], namespaces: &[Value]) -> bool {
-        let all = objects.iter().map(|object| &object.metadata);
-        let all = all.chain(namespaces.iter().map(|namespace| &namespace["metadata"]));
-        let present = BTreeSet::from_iter(all.map(version));
-        self.0.is_subset(&present)
+    fn versions(&self) -> BTreeSet<u64> {
+        self.0.iter().map(Object::version).collect()
     }
 }
 
-/// Deletes what tests have made. If `install` is unchanged, it stays and is returned.
-pub async fn reset(kubernetes: &Kubernetes, install: Option<Install>) -> Option<Install> {
+/// Deletes what tests have made. If `install` is unchanged, it stays, and this returns true.
+pub async fn reset(kubernetes: &Kubernetes, install: Option<&Install>) -> bool {
     let objects = list_all(kubernetes).await;
-    let namespaces = kubernetes.list("/api/v1/namespaces").await;
-    let install = install.filter(|install| install.is_intact(&objects, &namespaces));
-    let is_installed = |metadata: &Value| install.as_ref().is_some_and(|kept| kept.has(metadata));
-    let is_leftover =
-        |object: &Object| !is_installed(&object.metadata) && !outlives_uninstall(&object.metadata);
+    let present = BTreeSet::from_iter(objects.iter().map(Object::version));
+    let kept = install
+        .map(Install::versions)
+        .filter(|versions| versions.is_subset(&present));
+    let is_leftover = |object: &Object| {
+        let is_kept = kept
+            .as_ref()
+            .is_some_and(|kept| kept.contains(&object.version()));
+        !is_kept && !outlives_uninstall(object.metadata())
+    };
     let sweep = async |objects: Vec<Object>| {
         let mut result = Ok(());
         for object in objects.into_iter().filter(is_leftover) {
             delete(kubernetes, &object).await?;
-            result = Err(format!("{} had {}", object.plural, object.metadata["name"]));
+            result = Err(format!("{} was there", object.path()));
         }
         result
     };
@@ -90,14 +117,15 @@ pub async fn reset(kubernetes: &Kubernetes, install: Option<Install>) -> Option<
         let again = async || sweep(list(kubernetes, Some(&kinds)).await?).await;
         eventually("the API server is empty", again).await;
     }
-    for metadata in namespaces.iter().map(|namespace| &namespace["metadata"]) {
-        if !is_installed(metadata) {
-            let path = format!("/api/v1/namespaces/{}", text(&metadata["name"]));
-            let patch = json!({"metadata": {"labels": null}});
-            kubernetes.patch(&path, &patch).await;
-        }
+    for namespace in kubernetes.list("/api/v1/namespaces").await {
+        let path = format!(
+            "/api/v1/namespaces/{}",
+            text(&namespace["metadata"]["name"])
+        );
+        let patch = json!({"metadata": {"labels": null}});
+        kubernetes.patch(&path, &patch).await;
     }
-    install
+    kept.is_some()
 }
 
 async fn list_all(kubernetes: &Kubernetes) -> Vec<Object> {
@@ -116,7 +144,7 @@ async fn list(kubernetes: &Kubernetes, only: Option<&Kinds>) -> Result<Vec<Objec
             text(&group["preferredVersion"]["groupVersion"])
         ));
     }
-    groups.retain(|group| only.is_none_or(|kinds| kinds.iter().any(|(own, _)| own == group)));
+    groups.retain(|group| only.is_none_or(|kinds| kinds.iter().any(|(wanted, _)| wanted == group)));
     let mut objects = Vec::new();
     for group in groups {
         for resource in items(&get(&group).await?["resources"]) {
@@ -133,7 +161,7 @@ async fn list(kubernetes: &Kubernetes, only: Option<&Kinds>) -> Result<Vec<Objec
                     objects.push(Object {
                         group: group.clone(),
                         plural: plural.to_owned(),
-                        metadata: object["metadata"].clone(),
+                        body: object.clone(),
                     });
                 }
             }
@@ -154,25 +182,37 @@ fn outlives_uninstall(metadata: &Value) -> bool {
     metadata["annotations"]["helm.sh/resource-policy"] == "keep" && metadata["namespace"].is_null()
 }
 
-fn version(metadata: &Value) -> String {
-    text(&metadata["resourceVersion"]).to_owned()
+/// Creates or replaces the object unless it is unchanged. Returns it as the API server has it then.
+async fn write(kubernetes: &Kubernetes, object: &Object) -> Result<Value, String> {
+    let path = object.path();
+    let found = kubernetes.get(&path).await.unwrap_or_default();
+    if found["metadata"]["resourceVersion"] == object.metadata()["resourceVersion"] {
+        return Ok(found);
+    }
+    if !found["metadata"]["deletionTimestamp"].is_null() {
+        return Err("it is still being deleted".to_owned());
+    }
+    let mut body = object.body.clone();
+    for field in ["uid", "resourceVersion", "creationTimestamp"] {
+        body["metadata"][field] = found["metadata"][field].clone();
+    }
+    let (method, target) = if found.is_null() {
+        (Method::POST, object.collection())
+    } else {
+        (Method::PUT, path.clone())
+    };
+    kubernetes.call(method, &target, Some(&body)).await?;
+    // That write has made this program the fields' owner, with which Helm's upgrades would conflict.
+    let owners = json!({"metadata": {"managedFields": object.metadata()["managedFields"]}});
+    kubernetes.call(Method::PATCH, &path, Some(&owners)).await
 }
 
 async fn delete(kubernetes: &Kubernetes, object: &Object) -> Result<(), String> {
-    let Object {
-        group,
-        plural,
-        metadata,
-    } = object;
-    let name = text(&metadata["name"]);
-    let path = match metadata["namespace"].as_str() {
-        Some(namespace) => format!("{group}/namespaces/{namespace}/{plural}/{name}"),
-        None => format!("{group}/{plural}/{name}"),
-    };
+    let path = object.path();
     let now = json!({"gracePeriodSeconds": 0, "propagationPolicy": "Background"});
     kubernetes.call(Method::DELETE, &path, Some(&now)).await?;
     // Without its finalizer, a definition would leave its objects in etcd.
-    if plural != DEFINITIONS && !items(&metadata["finalizers"]).is_empty() {
+    if object.plural != DEFINITIONS && !items(&object.metadata()["finalizers"]).is_empty() {
         let patch = json!({"metadata": {"finalizers": null}});
         kubernetes.call(Method::PATCH, &path, Some(&patch)).await?;
     }

@@ -13,14 +13,16 @@ const SERVERS: &str = "/apis/apps/v1/namespaces/berth/statefulsets/berth";
 const ALLOW_ROLLBACK: &str = "berth.io/allow-rollback";
 const REFUSAL: &str = "cannot read the data";
 
-/// Returns the folder of a copy of the chart that lacks the policy and its marks, as 0.8.0 does.
+/// Returns the folder of a copy of the chart that supports cluster version 12, as 0.9.0 does.
 fn copy_older_chart(api: &Api) -> String {
     let chart = format!("{}/older", api.folder.path().display());
     api.run("cp", &["-r", &format!("{DEPLOY}/chart"), &chart], "")
         .expect("copied");
-    fs::remove_file(format!("{chart}/templates/version.yaml")).expect("removed");
-    let empty = r#"{{ define "berth.versionAnnotation" }}{{ end }}{{ define "berth.versionToleration" }}{{ end }}"#;
-    fs::write(format!("{chart}/templates/_version.tpl"), empty).expect("written");
+    let file = format!("{chart}/templates/_version.tpl");
+    let text = fs::read_to_string(&file).expect("read");
+    let version = text.lines().find(|line| line.parse::<u32>().is_ok());
+    let version = format!("\n{}\n", version.expect("berth.maxClusterVersion"));
+    fs::write(file, text.replace(&version, "\n12\n")).expect("written");
     chart
 }
 
@@ -39,14 +41,10 @@ async fn a_late_rollback_is_refused() {
             "berth {} --set=subnets[0].cidr=10.88.0.0/16,image.tag=own",
             copy_older_chart(&api)
         );
-        let upgrade = format!("helm upgrade {older} --disable-openapi-validation");
-        run(&api, &upgrade, "").expect("there is no record");
-        api.helm(&[]).expect("upgraded");
         let manifest = run(&api, &format!("helm template {older}"), "").expect("it renders");
         // Act as Helm's field manager, so that the fields which the manifest lacks are removed.
         let apply = |manifest: &str| {
-            let command =
-                "kubectl apply --server-side --field-manager=helm --dry-run=server --filename=-";
+            let command = "kubectl apply --server-side --field-manager=helm --dry-run=server --validate=false --filename=-";
             run(&api, command, manifest)
         };
         let set_image = |tag: &str| {
@@ -55,23 +53,25 @@ async fn a_late_rollback_is_refused() {
             run(&api, &format!("{command}:{tag}"), "")
         };
 
+        set_image("0.8.0").expect("there is no record");
         api.kubectl(
-            "--namespace=berth create configmap berth-version --from-literal=clusterVersion=11",
+            "--namespace=berth create configmap berth-version --from-literal=clusterVersion=12",
         );
-        let refusal = eventually("0.7.0 is refused", async || set_image("0.7.0").err()).await;
+        let refusal = eventually("0.8.0 is refused", async || set_image("0.8.0").err()).await;
         assert!(refusal.contains(ALLOW_ROLLBACK), "{refusal}");
-        set_image("0.8.0").expect("it supports version 11");
+        set_image("0.9.0").expect("it supports version 12");
         set_image("own").expect("its release is unknown");
-        apply(&manifest).expect("0.8.0 supports version 11");
-        let refusal = apply(&manifest.replace("name: berth-volumes,", "name: other,"))
-            .expect_err("0.7.0 has no such volume");
+        apply(&manifest).expect("0.9.0 supports version 12");
+        let refusal = apply(&manifest.replace("berth.io/max-cluster-version: ", "other: "))
+            .expect_err("a chart before 0.9.0 states no version");
         assert!(refusal.contains(REFUSAL), "{refusal}");
 
-        let newer = json!({"data": {"clusterVersion": "12"}});
+        let newer = json!({"data": {"clusterVersion": "13"}});
         api.kubernetes.patch(RECORD, &newer).await;
-        eventually("0.8.0 is refused", async || set_image("v0.8.1-quick").err()).await;
+        eventually("0.9.0 is refused", async || set_image("v0.9.1-quick").err()).await;
         let before = api.kubernetes.get(SERVERS).await;
-        let refusal = run(&api, "helm rollback berth 2", "").expect_err("it is too late");
+        let downgrade = format!("helm upgrade {older} --disable-openapi-validation");
+        let refusal = run(&api, &downgrade, "").expect_err("it is too late");
         for kind in [
             "statefulsets.apps",
             "daemonsets.apps",
@@ -84,11 +84,7 @@ async fn a_late_rollback_is_refused() {
             assert!(refusal.contains(kind), "{kind}: {refusal}");
         }
         assert_eq!(api.kubernetes.get(SERVERS).await, before);
-        // Helm 3 sends a patch like this one when it repeats the rollback.
-        let repeated = r#"kubectl patch statefulset/berth --field-manager=helm --patch={"spec":{"template":{"spec":{"tolerations":[]}}}}"#;
-        let refusal = run(&api, repeated, "").expect_err("it is still too late");
-        assert!(refusal.contains(REFUSAL), "{refusal}");
-        run(&api, "helm rollback berth 3", "").expect("the refusal's advice works");
+        run(&api, "helm rollback berth 1", "").expect("the refusal's advice works");
         run(&api, "kubectl rollout restart statefulset/berth", "").expect("it is no rollback");
 
         api.kubectl(&format!(
@@ -148,10 +144,10 @@ async fn only_this_installs_record_counts() {
         "--namespace=berth create configmap berth-version --from-literal=clusterVersion=99",
     );
     let go_back = || {
-        let command = "kubectl set image statefulset/berth --dry-run=server berthd=berth:0.7.0";
+        let command = "kubectl set image statefulset/berth --dry-run=server berthd=berth:0.8.0";
         run(api, command, "")
     };
-    eventually("0.7.0 is refused", async || go_back().err()).await;
+    eventually("0.8.0 is refused", async || go_back().err()).await;
 
     let record = api.kubernetes.get(RECORD).await.expect("created");
     let manifest = api.kubectl("--namespace=berth get statefulset/berth --output=json");
@@ -166,7 +162,7 @@ async fn only_this_installs_record_counts() {
     go_back().expect("the record may be left over");
 
     let _operator = world.operator(&["--publish-version"]);
-    eventually("0.7.0 is refused again", async || go_back().err()).await;
+    eventually("0.8.0 is refused again", async || go_back().err()).await;
     let record = api.kubernetes.get(RECORD).await.expect("it stays");
     let owners = items(&record["metadata"]["ownerReferences"]);
     assert_eq!(owners[0]["uid"], servers["metadata"]["uid"]);

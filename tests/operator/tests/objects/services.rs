@@ -106,7 +106,7 @@ fn expected_slice() -> EndpointSliceFact {
 #[tokio::test(flavor = "multi_thread")]
 async fn services_reach_the_servers() {
     let api = Api::start().await;
-    api.helm(&["network.mode=bridge"]).expect("accepted");
+    api.upgrade_only("operator.yaml", &["network.mode=bridge"]);
     api.apply(OBJECTS).expect("accepted");
     api.kubectl(&format!(
         "patch --namespace=shop service/db --subresource=status --type=merge --patch={BALANCERS}"

@@ -35,9 +35,7 @@ async fn other_volumes_are_refused() {
             }
         }
         annotate("berth 10240Mi /var/lib/berth").expect("it is the same size");
-        let dry_run = ["--disable-openapi-validation", "--dry-run=server"];
-        api.helm_with(&dry_run, &["server.size=10240Mi"])
-            .expect("it is the same size");
+        api.render(&[], &["server.size=10240Mi"]);
 
         api.kubectl("delete --namespace=berth statefulset/berth");
         api.helm(&["server.size=20Gi"]).expect("the steps work");

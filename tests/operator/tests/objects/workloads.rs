@@ -1,4 +1,4 @@
-//! Claim templates and workloads, with the operator's role of release 0.5.0.
+//! Claim templates and workloads, with an operator that may not read the optional workloads.
 
 use berth_testkit::polling::eventually;
 use serde_json::json;
@@ -9,7 +9,7 @@ const ROLE: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/berth-operat
 
 /// Promise: without the right to read Jobs, a template still serves a CronJob's scheduled pods. Mistakes become events, and the printed patch works.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_role_is_enough() {
+async fn a_narrow_role_is_enough() {
     let world = World::start().await;
     let api = &world.api;
     let role = api.kubernetes.get(ROLE).await.expect("the role");

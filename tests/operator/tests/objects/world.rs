@@ -141,13 +141,64 @@ impl Api {
         self.run("helm", &arguments, "")
     }
 
+    /// Returns what an upgrade with these values would apply. The templates look into the cluster,
+    /// as in a real upgrade, but this costs only a fraction of one.
+    pub fn render(&self, flags: &[&str], values: &[&str]) -> String {
+        let chart = format!("{DEPLOY}/chart");
+        let mut arguments = vec!["template", "berth", &chart, "--namespace=berth"];
+        arguments.extend([
+            "--is-upgrade",
+            "--dry-run=server",
+            "--disable-openapi-validation",
+            "--set=subnets[0].cidr=10.88.0.0/16",
+        ]);
+        arguments.extend(flags);
+        arguments.extend(values.iter().flat_map(|value| ["--set", value]));
+        self.run("helm", &arguments, "").expect("it renders")
+    }
+
+    /// Upgrades only the objects of one template, such as "network.yaml".
+    pub fn upgrade_only(&self, template: &str, values: &[&str]) {
+        let manifest = self.render(&[&format!("--show-only=templates/{template}")], values);
+        // As Helm's field manager, so that the fields which the manifest lacks are removed.
+        let apply = [
+            "apply",
+            "--server-side",
+            "--field-manager=helm",
+            "--validate=false",
+            "--filename=-",
+        ];
+        self.run("kubectl", &apply, &manifest).expect("applied");
+    }
+
+    /// Returns the notes that an upgrade with these values would print, and changes nothing.
+    pub fn notes(&self, values: &[&str]) -> String {
+        let flags = ["--disable-openapi-validation", "--dry-run=server"];
+        let output = self.helm_with(&flags, values).expect("accepted");
+        output.split_once("\nNOTES:").expect("notes").1.to_owned()
+    }
+
+    /// Creates a deleted object again, from what `get` had returned for `path`.
+    pub async fn create_again(&self, path: &str, mut object: Value) {
+        object["metadata"]["resourceVersion"].take();
+        let (collection, _) = path.rsplit_once('/').expect("a path");
+        self.kubernetes.create(collection, &object).await;
+    }
+
     pub fn kubectl(&self, words: &str) -> String {
         let arguments: Vec<&str> = words.split(' ').collect();
         self.run("kubectl", &arguments, "").expect(words)
     }
 
+    /// The API server refuses unknown fields by itself, so kubectl need not fetch the schemas.
     pub fn apply(&self, yaml: &str) -> Result<String, String> {
-        let arguments = ["apply", "--server-side", "--namespace=shop", "--filename=-"];
+        let arguments = [
+            "apply",
+            "--server-side",
+            "--validate=false",
+            "--namespace=shop",
+            "--filename=-",
+        ];
         self.run("kubectl", &arguments, &format!("---\n{yaml}"))
     }
 
@@ -210,17 +261,12 @@ impl Api {
 impl World {
     /// With the examples and one node, and without an operator.
     pub async fn start() -> Self {
-        Self::start_with(Setup::default()).await
-    }
-
-    /// Like `start`, but the server runs with this setup.
-    pub async fn start_with(setup: Setup) -> Self {
         let api = Api::start().await;
         api.apply_examples();
         let authority = Authority::new();
         let [member, admin, operator_files] = ["member/berth-1", "admin/eve", "operator/one"]
             .map(|name| authority.issue(name, api.folder.path()));
-        let setup = setup.client_tls(&member, &admin);
+        let setup = Setup::default().client_tls(&member, &admin);
         let cluster = tokio::task::spawn_blocking(move || Cluster::start_with(1, &setup)).await;
         let cluster = cluster.expect("no panic").expect("berthd");
         let options = Options {
