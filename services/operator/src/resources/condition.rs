@@ -114,6 +114,7 @@ impl From<Problem> for Ready {
 
 #[cfg(test)]
 mod tests {
+    use berth_proto::v1::RefusalCode;
     use k8s_openapi::jiff::Timestamp;
 
     use super::{Problem, Ready, Time, Value, json};
@@ -125,8 +126,8 @@ mod tests {
         let fields = || Some(json!({"used": "3"}));
         let first = Ready::True(None).status(&Value::Null, fields(), 1, at(0));
         assert_eq!(Ready::True(None).status(&first, fields(), 1, at(9)), first);
-        let refused = Ready::from(Problem::new(berth_proto::v1::RefusalCode::InUse, "drain"))
-            .status(&first, None, 2, at(9));
+        let refused =
+            Ready::from(Problem::new(RefusalCode::InUse, "drain")).status(&first, None, 2, at(9));
         assert_eq!(refused["conditions"][0]["lastTransitionTime"], json!(at(9)));
         assert_eq!(refused["used"], "3");
     }

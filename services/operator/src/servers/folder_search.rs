@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_client::{Client, Options};
+use berth_disks::folder;
 use berth_disks::published::RECORD;
-use berth_disks::{Folder, folder};
 use berth_operator_node::files;
 use berth_operator_planner::{Facts, Obstacle, Record, Report};
 use berth_proto::v1::StatusRequest;

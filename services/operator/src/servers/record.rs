@@ -76,8 +76,8 @@ pub async fn publish(apis: &Apis, record: &Record) -> Result<(), Failure> {
 
 /// Returns who is rebuilding the cluster: nobody, the operator, or a person with berthctl.
 ///
-/// berthctl also records its progress in an annotation on the StatefulSet. Recent progress counts as
-/// a person's lock, whatever `map` says.
+/// berthctl also records its progress in an annotation on the StatefulSet. Recent progress counts
+/// as a person's lock, whatever `map` says.
 pub fn read_lock(map: &ConfigMap, set: &StatefulSet) -> Lock {
     let is_recent = |text: &&String| {
         let progress: Value = serde_json::from_str(text).unwrap_or_default();

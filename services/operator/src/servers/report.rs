@@ -91,8 +91,8 @@ pub async fn publish(
         return Ok(());
     }
     match save(&apis.maps, CONFIG_MAP, map).await {
-        // A conflict means that berthctl has changed the ConfigMap meanwhile. The next round reads it
-        // again.
+        // A conflict means that berthctl has changed the ConfigMap meanwhile. The next round reads
+        // it again.
         Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
         _ => Ok(()),
     }

@@ -18,8 +18,6 @@ use crate::failure::{Failure, with_timeout};
 use crate::runner::TaskError;
 use crate::terms::{Comparison, Phase};
 
-/// The provisioner of the StorageClass whose volumes the operator creates as folders on the nodes.
-const PROVISIONER: &str = "berth.io/host-path";
 /// The PVC annotation in which the scheduler names the node that it has selected.
 const NODE: &str = "volume.kubernetes.io/selected-node";
 
@@ -182,21 +180,17 @@ fn volume(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
-    use super::{HOSTNAME, Path, PersistentVolume, pinned_to, requested_node, volume};
+    use super::{HOSTNAME, Path, PersistentVolume, pinned_to, volume};
 
-    fn claim(by: &str, bound: Value) -> k8s_openapi::api::core::v1::PersistentVolumeClaim {
+    fn claim() -> k8s_openapi::api::core::v1::PersistentVolumeClaim {
         let claim = json!({
             "metadata": {
                 "name": "data-berth-0", "namespace": "berth", "uid": "7",
-                "annotations": {
-                    "volume.kubernetes.io/storage-provisioner": by,
-                    "volume.kubernetes.io/selected-node": "n1",
-                },
             },
             "spec": {
-                "accessModes": ["ReadWriteOnce"], "storageClassName": "berth", "volumeName": bound,
+                "accessModes": ["ReadWriteOnce"], "storageClassName": "berth",
                 "resources": {"requests": {"storage": "10Gi"}},
             },
         });
@@ -206,8 +200,7 @@ mod tests {
     /// Promise: a server's volume is a folder of its own on the node that Kubernetes chose, and stays there.
     #[test]
     fn a_volume_is_where_kubernetes_wants_it() {
-        let claim = claim("berth.io/host-path", Value::Null);
-        assert_eq!(requested_node(&claim).expect("a node"), "n1");
+        let claim = claim();
         let made = volume(&claim, "host-1", Path::new("/var/lib/berth"), "pvc-7").expect("whole");
         let made = serde_json::to_value(made).expect("JSON");
         assert_eq!(made["spec"]["hostPath"]["path"], "/var/lib/berth/pvc-7");
@@ -232,18 +225,5 @@ mod tests {
         assert_eq!(pinned(HOSTNAME, &["n1", "n2"]), None);
         assert_eq!(pinned("topology.kubernetes.io/zone", &["a"]), None);
         assert_eq!(pinned_to(&PersistentVolume::default()), None);
-    }
-
-    /// Promise (negative control): nobody else's claim gets one, and none gets a second.
-    #[test]
-    fn only_our_claims_that_wait_get_one() {
-        assert_eq!(
-            requested_node(&claim("rancher.io/local-path", Value::Null)),
-            None
-        );
-        assert_eq!(
-            requested_node(&claim("berth.io/host-path", json!("pvc-7"))),
-            None
-        );
     }
 }

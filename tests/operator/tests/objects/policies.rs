@@ -154,8 +154,9 @@ async fn policies_reach_the_servers() {
     .await;
 }
 
-/// Promise: an upgrade enforces nothing and says how to. An operator without the rights reports the rest, and the policies once it may.
-/// A choice reaches the running operator's servers, and outlives the value.
+/// Promise: an upgrade enforces nothing and says how to. An operator without the rights reports
+/// the rest, and the policies once it may. A choice reaches the running operator's servers, and
+/// outlives the value.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_waits_for_a_choice() {
     let api = Api::start().await;

@@ -202,7 +202,7 @@ async fn write(kubernetes: &Kubernetes, object: &Object) -> Result<Value, String
         (Method::PUT, path.clone())
     };
     kubernetes.call(method, &target, Some(&body)).await?;
-    // That write has made this program the fields' owner, with which Helm's upgrades would conflict.
+    // Give the fields back to Helm. Its upgrades would otherwise conflict with that write.
     let owners = json!({"metadata": {"managedFields": object.metadata()["managedFields"]}});
     kubernetes.call(Method::PATCH, &path, Some(&owners)).await
 }
