@@ -34,7 +34,7 @@ pub const PAGE_SIZE: u32 = 200;
 pub fn trim(node: &mut Node) {
     let ready = NodeCondition {
         type_: "Ready".to_owned(),
-        status: readiness(node).to_owned(),
+        status: format!("{:?}", readiness(node).unwrap_or(ConditionStatus::Unknown)),
         ..NodeCondition::default()
     };
     let status = node.status.take().unwrap_or_default();
