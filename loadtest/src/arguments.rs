@@ -4,35 +4,25 @@ mod clean;
 mod cluster;
 mod fill;
 mod hand_over;
-mod history;
 mod kubernetes;
-mod network;
-mod plugins;
-mod ready;
 mod report;
 mod run;
 mod scenario;
 mod search;
-mod storm;
 
 use std::ffi::OsString;
 
 pub use self::kubernetes::KubernetesArguments;
-use berth_loadtest::scenario::BUILT_IN;
+use crate::scenario::BUILT_IN;
 use clap::{Parser, Subcommand};
 pub use clean::CleanArguments;
 pub use cluster::ClusterArguments;
 pub use fill::FillArguments;
 pub use hand_over::HandOverArguments;
-pub use history::HistoryArguments;
-pub use network::NetworkArguments;
-pub use plugins::PluginsArguments;
-pub use ready::ReadyArguments;
 pub use report::{OutputArguments, ReportArguments};
 pub use run::RunArguments;
 pub use scenario::ScenarioArguments;
 pub use search::SearchArguments;
-pub use storm::StormArguments;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -50,13 +40,8 @@ Examples:
   berth-loadtest run --scenario allocate --in-flight 256 --seconds 20 --watch berthd=$(pidof berthd)
   berth-loadtest run --scenario allocate --in-flight '' --open-loop 500,2000,8000
   berth-loadtest run --scenario churn --seed 42 --json churn.json
-  berth-loadtest run --scenario allocate --etcd --endpoints http://127.0.0.1:2379
   berth-loadtest fill --allocations 1000000
   berth-loadtest hand-over --cycles 20 --endpoints http://127.0.0.1:7400
-  berth-loadtest storm --nodes 50 --dying 10 --pods 1000
-  berth-loadtest network --nodes 1000 --pods 30000
-  berth-loadtest plugins --berth-cni target/release/berth-cni --levels 0,1000,full
-  berth-loadtest ready --endpoint http://127.0.0.1:7400
 
 Exit status: 0 if all addresses were assigned correctly and all thresholds were met, 1 if not or if the test could not run,
 130 if it was interrupted. `run`, `search` and `kubernetes` then report what has run.";
@@ -96,22 +81,9 @@ pub enum Command {
     /// Allocate many addresses as fast as possible. They stay allocated afterwards, unless the
     /// cluster also has other users
     Fill(FillArguments),
-    /// Measure queries against a long history, and their effect on concurrent ADDs
-    History(HistoryArguments),
     /// Change the leading server under light load, and measure how long clients wait. Either
     /// transfers the leadership or kills the leader
     HandOver(HandOverArguments),
-    /// Simulate many nodes failing at once, and measure how long their static addresses take to
-    /// move to other nodes. Also checks that the clients, the ledger and its history agree
-    Storm(StormArguments),
-    /// Simulate many nodes that watch a new cluster for network changes. Measures how long a change
-    /// takes to reach all nodes, or the rate of ADDs
-    Network(NetworkArguments),
-    /// Measure the run time of CNI plugin processes as the number of addresses in use grows
-    Plugins(PluginsArguments),
-    /// Wait until a server's health check returns SERVING, then report the time and the number of
-    /// addresses in use
-    Ready(ReadyArguments),
 }
 
 /// Moves the subcommand to the front of the arguments, so that users can put flags such as
@@ -137,7 +109,7 @@ pub fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
 #[cfg(test)]
 mod tests {
     use super::{Arguments, Command};
-    use berth_loadtest::scenario::Scenario;
+    use crate::scenario::Scenario;
     use clap::{CommandFactory, Parser};
 
     /// Promise: the grammar is consistent, and what was said wins over the scenario.
@@ -166,13 +138,13 @@ mod tests {
     #[test]
     fn flags_may_precede_the_command() {
         for line in [
-            "x --endpoints a,b ready",
-            "x --context history ready",
-            "x ready --endpoints a",
+            "x --endpoints a,b clean",
+            "x --context report clean",
+            "x clean --endpoints a",
         ] {
             let words = super::command_first(line.split(' ').map(Into::into).collect());
             let command = Arguments::try_parse_from(words).unwrap().command;
-            assert!(matches!(command, Command::Ready(_)), "{line}");
+            assert!(matches!(command, Command::Clean(_)), "{line}");
         }
     }
 
@@ -193,7 +165,7 @@ mod tests {
         }
     }
 
-    /// Promise: every example that --help shows is understood, and a wrong level is refused by name.
+    /// Promise: every example that --help shows is understood.
     #[test]
     fn the_examples_are_understood() {
         let lines = super::EXAMPLES.lines().map(str::trim);
@@ -206,8 +178,5 @@ mod tests {
             let parsed = Arguments::try_parse_from(line.split(' '));
             assert!(parsed.is_ok(), "{line}: {:?}", parsed.err());
         }
-        let bad = "berth-loadtest plugins --berth-cni x --levels 0,many";
-        let bad = Arguments::try_parse_from(bad.split(' ')).unwrap_err();
-        assert!(bad.to_string().contains("\"many\" is neither"), "{bad}");
     }
 }

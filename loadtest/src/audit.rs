@@ -48,10 +48,7 @@ const FAULTS_KEPT: usize = 20;
 
 /// Lists this run's allocations from the leader. They are recognized by `run_prefix` at the start
 /// of their container id.
-pub(crate) async fn list(
-    client: &Client,
-    run_prefix: &str,
-) -> Result<Vec<ListedAllocation>, Error> {
+pub async fn list(client: &Client, run_prefix: &str) -> Result<Vec<ListedAllocation>, Error> {
     let mut listed = Vec::new();
     let request = ListAllocationsRequest {
         page_size: PAGE_SIZE,

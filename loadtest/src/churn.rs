@@ -6,7 +6,7 @@ mod berth;
 mod forecast;
 mod plan;
 mod player;
-pub(crate) mod pod;
+pub mod pod;
 mod scheduler;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 
 pub(crate) mod inventory;
 pub mod local;
-pub(crate) mod names;
+pub mod names;
 mod presence;
 pub(crate) mod removal;
 
@@ -125,14 +125,14 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) fn with_tls(&self, tls: Option<TlsFiles>) -> Self {
+    pub fn with_tls(&self, tls: Option<TlsFiles>) -> Self {
         let mut cluster = self.clone();
         cluster.options.tls = tls;
         cluster
     }
 
     /// Creates a new client. Its connections are tied to the tokio runtime that first uses it.
-    pub(crate) fn client(&self) -> Result<Client, Error> {
+    pub fn client(&self) -> Result<Client, Error> {
         let options = Options {
             deadline: SETUP_DEADLINE,
             ..self.options()
@@ -172,7 +172,7 @@ impl Cluster {
 /// Runs `work` on this thread. `work` must handle signals itself, and the caller must call
 /// [`Cluster::finish`] afterwards. All spawned tasks are dropped on return, so no load continues
 /// during the clean-up.
-pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub fn block_on<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     berth_client::block_on(LocalSet::new().run_until(Box::pin(work)))?
 }
 

@@ -56,7 +56,8 @@ pub enum Error {
     Runtime(#[from] std::io::Error),
 }
 
-pub(crate) fn failed(what: impl Into<String>, source: berth_client::Error) -> Error {
+/// Returns the error for a failed call to the servers. `what` completes "cannot ...".
+pub fn failed(what: impl Into<String>, source: berth_client::Error) -> Error {
     Error::Berth {
         what: what.into(),
         source,

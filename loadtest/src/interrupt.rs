@@ -66,7 +66,7 @@ pub(crate) fn is_interrupted() -> bool {
 }
 
 /// Runs `work`, but drops it and returns `Error::Interrupted` if a signal arrives first.
-pub(crate) async fn cancellable<T>(work: impl Future<Output = T>) -> Result<T, Error> {
+pub async fn cancellable<T>(work: impl Future<Output = T>) -> Result<T, Error> {
     tokio::select! {
         biased;
         () = interrupted() => Err(Error::Interrupted),

@@ -1,28 +1,30 @@
 //! Generates pod churn and allocation load against Berth, and checks the assigned addresses in
-//! every run. For comparison, it can run equivalent transactions against etcd.
+//! every run.
 //!
 //! It knows nothing of Berth's internals. It makes the same API calls as CNI plugins and operators,
 //! keeps its own record of which pod holds which address, and reads /proc for the processes that it
 //! is asked to watch.
+//!
+//! Berth's own benchmarks, in `tests/bench`, are built from the public modules.
 
 pub mod scenario;
 mod text_file;
 
-mod random;
+pub mod random;
 
 pub mod clean;
 pub mod cluster;
 pub use cluster::Cluster;
 pub mod interrupt;
 
-mod setup;
-mod target;
+pub mod setup;
+pub mod target;
 
 pub mod book;
-mod load;
-mod recorder;
+pub mod load;
+pub mod recorder;
 
-mod churn;
+pub mod churn;
 
 pub mod audit;
 mod processes;
@@ -32,23 +34,14 @@ pub mod report;
 
 pub mod fill;
 pub mod hand_over;
-pub mod history;
 pub mod kubernetes;
-pub mod network;
-pub mod plugins;
-pub mod ready;
-pub mod storm;
 
 mod error;
 pub use error::Error;
 
-mod run;
+pub mod run;
 mod search;
-pub use run::{Plan, System, run, search};
+pub use run::{Plan, run, search};
 
-/// The generated protobuf messages of etcd's API. `tests/loadtest/generated.rs` regenerates them
-/// and checks that they match.
-#[allow(clippy::all, clippy::unwrap_used)]
-mod etcdserverpb {
-    include!("gen/etcdserverpb.rs");
-}
+pub mod arguments;
+pub mod program;

@@ -30,19 +30,19 @@ const NO_END: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// The lengths of a round's warm-up and of its measured part.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Length {
-    pub(crate) warm_up: Duration,
-    pub(crate) measured: Duration,
+pub struct Length {
+    pub warm_up: Duration,
+    pub measured: Duration,
 }
 
 /// The results of one round of load.
-pub(crate) struct RoundResult {
-    pub(crate) recorder: Recorder,
+pub struct RoundResult {
+    pub recorder: Recorder,
     /// The time from the end of the warm-up until the last counted answer.
-    pub(crate) lasted: Duration,
+    pub lasted: Duration,
     /// The number of requests that arrived in the measured part. Set only for an open loop that ran
     /// to its end.
-    pub(crate) arrivals: Option<u64>,
+    pub arrivals: Option<u64>,
 }
 
 struct Shared<T> {
@@ -55,7 +55,7 @@ struct Shared<T> {
 
 /// Runs a closed loop that keeps `in_flight` requests in flight. `next` holds the number of the
 /// next request, and is shared across rounds. `measuring` is called when the warm-up ends.
-pub(crate) async fn closed<T: Target>(
+pub async fn closed<T: Target>(
     target: T,
     in_flight: u32,
     length: Length,
@@ -77,7 +77,7 @@ pub(crate) async fn closed<T: Target>(
 }
 
 /// Sends `count` requests in total, and keeps `in_flight` of them in flight.
-pub(crate) async fn counted<T: Target>(
+pub async fn counted<T: Target>(
     target: T,
     in_flight: u32,
     count: u64,
@@ -107,7 +107,7 @@ pub(crate) async fn counted<T: Target>(
 
 /// Runs an open loop, in which requests arrive as a Poisson process at `per_second`. The other
 /// parameters are as in [`closed`].
-pub(crate) async fn open<T: Target>(
+pub async fn open<T: Target>(
     target: T,
     per_second: u32,
     seed: u64,

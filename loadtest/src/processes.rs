@@ -61,7 +61,7 @@ impl Watched {
     }
 
     /// Returns the process's peak resident memory since its last `exec`.
-    pub(crate) fn peak_bytes(&self) -> std::io::Result<u64> {
+    pub fn peak_bytes(&self) -> std::io::Result<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.id))?;
         Ok(kilobytes(&status, "VmHWM:") * 1024)
     }

@@ -12,7 +12,7 @@ const LONGEST_US: u64 = 3_600_000_000;
 
 /// Records the latencies and failures of one kind of request.
 #[derive(Clone, Debug)]
-pub(crate) struct Recorder {
+pub struct Recorder {
     histogram: Histogram<u64>,
     failures: BTreeMap<String, u64>,
 }
@@ -43,7 +43,7 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         // A histogram with three significant digits from 1 µs to an hour takes about 190 KB.
         let histogram = Histogram::new_with_bounds(1, LONGEST_US, 3);
         Self {
@@ -53,16 +53,16 @@ impl Recorder {
         }
     }
 
-    pub(crate) fn succeeded(&mut self, took: Duration) {
+    pub fn succeeded(&mut self, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(LONGEST_US);
         self.histogram.saturating_record(took_us.max(1));
     }
 
-    pub(crate) fn failed(&mut self, reason: &str) {
+    pub fn failed(&mut self, reason: &str) {
         *self.failures.entry(reason.to_owned()).or_default() += 1;
     }
 
-    pub(crate) fn latency(&self) -> Latency {
+    pub fn latency(&self) -> Latency {
         let at = |quantile| self.histogram.value_at_quantile(quantile);
         Latency {
             count: self.histogram.len(),
@@ -76,14 +76,14 @@ impl Recorder {
 
     /// Returns the number of failures for each cause. The keys have the form "REQUEST: cause", as
     /// in the reports.
-    pub(crate) fn failures_of(&self, request: &str) -> BTreeMap<String, u64> {
+    pub fn failures_of(&self, request: &str) -> BTreeMap<String, u64> {
         let failures = self.failures.iter();
         failures
             .map(|(cause, count)| (format!("{request}: {cause}"), *count))
             .collect()
     }
 
-    pub(crate) fn failures(&self) -> BTreeMap<String, u64> {
+    pub fn failures(&self) -> BTreeMap<String, u64> {
         self.failures.clone()
     }
 }

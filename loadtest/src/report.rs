@@ -1,14 +1,14 @@
 //! Defines the report of a run, which is written as JSON for programs and as a table for people.
 
 mod correctness;
-pub(crate) mod elections;
+pub mod elections;
 mod forecast;
 mod limit;
 mod regression;
 #[cfg(test)]
 mod tests;
 mod thresholds;
-pub(crate) mod timeline;
+pub mod timeline;
 mod trial;
 
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(crate) const ADD_STATIC: &str = "ADD static";
 pub(crate) const DEL: &str = "DEL";
 pub(crate) const HAND_OVER: &str = "hand-over";
 pub(crate) const NODE: &str = "node";
-pub(crate) const TRANSACTION: &str = "txn";
+pub const TRANSACTION: &str = "txn";
 /// The failure cause of a pod that fits on no node.
 pub(crate) const NO_ROOM: &str = "no node has room";
 

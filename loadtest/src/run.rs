@@ -1,13 +1,13 @@
 //! Runs one load test: it prepares the cluster, applies the load in rounds, checks the addresses,
 //! and builds the report.
 
-mod rounds;
+pub mod rounds;
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_client::{Client, Options};
+use berth_client::Client;
 use berth_conventions::output::note;
 
 use crate::audit::Audit;
@@ -16,11 +16,10 @@ use crate::churn::{self, BerthDriver, address_states};
 use crate::cluster::block_on;
 use crate::interrupt::{cancellable, with_grace};
 use crate::processes::Watched;
-use crate::report::timeline::AddressStates;
-use crate::report::{ADD, Correctness, Report, Round, TRANSACTION, elections};
+use crate::report::{ADD, Correctness, Report, Round, elections};
 use crate::scenario::{Allocate, Churn, Scenario, replay};
 use crate::setup::{self, Keep, Prepared, Requirements};
-use crate::target::{BerthAdd, EtcdCreate};
+use crate::target::BerthAdd;
 use crate::{Cluster, Error, audit};
 use rounds::{Timed, rounds};
 
@@ -28,32 +27,21 @@ use rounds::{Timed, rounds};
 /// finish. It is short because SIGTERM is often followed by SIGKILL ten seconds later.
 const AUDIT_WITHIN: Duration = Duration::from_secs(4);
 
-/// The scenario to run, and the system to run it against.
+/// The scenario to run, and the servers to run it against.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub scenario: Scenario,
-    /// The system under test.
-    pub system: System,
+    pub cluster: Cluster,
     /// The processes whose CPU time and memory are reported. The load tester itself and any local
     /// servers are always included.
     pub watched: Vec<Watched>,
-}
-
-/// The system under test, with its connection settings.
-#[derive(Clone, Debug)]
-pub enum System {
-    /// Berth's servers, reached at their client endpoints.
-    Berth(Cluster),
-    /// An etcd cluster, reached at its client endpoints. It supports only `allocate` scenarios,
-    /// with one transaction in place of each ADD.
-    Etcd(Cluster),
 }
 
 /// Runs the plan on this thread until it ends or a signal arrives, and then cleans up. The clean-up
 /// may be slow or fail, so `publish` is called with the report before it.
 pub fn run<T>(plan: &Plan, publish: impl FnOnce(&Report) -> Result<T, Error>) -> Result<T, Error> {
     let report = run_once(plan, None, |round| note(&format!("  {}", round.line())));
-    plan.cluster()
+    plan.cluster
         .finish(report.and_then(|report| publish(&report)))
 }
 
@@ -71,7 +59,7 @@ pub fn search<T>(
     let report = crate::search::search(&plan.scenario, trials_max, |scenario| {
         // Clean up after the previous trial now, rather than at its end. This way, the last trial
         // is cleaned up only after the report has been written.
-        plan.cluster().finish(Ok(()))?;
+        plan.cluster.finish(Ok(()))?;
         let multiple = 2_u64.saturating_pow(trials_left) - 1;
         trials_left = trials_left.saturating_sub(1);
         run_once(
@@ -83,7 +71,7 @@ pub fn search<T>(
             |_| {},
         )
     });
-    plan.cluster()
+    plan.cluster
         .finish(report.and_then(|report| publish(&report)))
 }
 
@@ -97,27 +85,17 @@ fn run_once(
     on_round: impl Fn(&Round),
 ) -> Result<Report, Error> {
     let mut watched = plan.watched.clone();
-    let cluster = plan.cluster();
+    let cluster = &plan.cluster;
     watched.extend(cluster.servers());
     watched.push(Watched::ourselves());
     block_on(async {
-        match (&plan.scenario, &plan.system) {
-            (Scenario::Allocate(story), System::Berth(_)) => {
-                allocate(story, cluster, &watched, on_round).await
-            }
-            (Scenario::Allocate(story), System::Etcd(_)) => {
-                transact(story, cluster.options(), &watched, on_round).await
-            }
-            (Scenario::Churn(story), System::Berth(_)) => {
+        match &plan.scenario {
+            Scenario::Allocate(story) => allocate(story, cluster, &watched, on_round).await,
+            Scenario::Churn(story) => {
                 let report = run_churn(story, cluster, &watched, search_multiple).await?;
                 report.rounds.iter().for_each(on_round);
                 Ok(report)
             }
-            (Scenario::Churn(_), System::Etcd(_)) => Err(Error::Scenario {
-                scenario: "churn".to_owned(),
-                reason: "--etcd does not support churn scenarios; use --scenario allocate"
-                    .to_owned(),
-            }),
         }
     })
 }
@@ -162,37 +140,6 @@ async fn allocate(
         ..timed.report("berth", scenario, rounds?)
     };
     Ok(add_audit(report, cluster, &prepared, &target.into_book()).await)
-}
-
-async fn transact(
-    scenario: &Allocate,
-    servers: Options,
-    watched: &[Watched],
-    on_round: impl Fn(&Round),
-) -> Result<Report, Error> {
-    let endpoints = servers.endpoints.join(", ");
-    let target = cancellable(EtcdCreate::connect(servers, std::process::id().into())).await??;
-    let timed = Timed::new(scenario, target.clone(), TRANSACTION);
-    let load = timed
-        .monitor
-        .watch(rounds(scenario, &timed, watched, on_round), || async {
-            AddressStates::new()
-        });
-    let (rounds, elections) =
-        elections::watch(std::slice::from_ref(&target), target.term(), load).await;
-    let mut report = timed.report("etcd", scenario, rounds?);
-    report
-        .notes
-        .push("nodes, cidrs, warm_target and pod_facts do not apply to etcd".to_owned());
-    Ok(Report {
-        version: target.version().to_owned(),
-        replicas: target.members(),
-        request: "create-if-absent transaction".to_owned(),
-        payload_bytes: target.payload_bytes(),
-        target: Some(endpoints),
-        elections,
-        ..report
-    })
 }
 
 async fn run_churn(
@@ -327,11 +274,4 @@ async fn add_audit(
         tester.resident_peak_bytes = Watched::ourselves().peak_bytes().unwrap_or(0);
     }
     report
-}
-
-impl Plan {
-    fn cluster(&self) -> &Cluster {
-        let (System::Berth(cluster) | System::Etcd(cluster)) = &self.system;
-        cluster
-    }
 }

@@ -20,14 +20,14 @@ use crate::Error;
 use crate::cluster::inventory::{self, Inventory};
 use crate::cluster::removal::{self, change};
 use crate::cluster::{Cluster, SETUP_DEADLINE, names};
-pub(crate) use crate::error::failed;
+pub use crate::error::failed;
 use crate::random::mix;
 use plan::Plan;
 use ranges::Ranges;
 
 /// The name prefix of the vSwitches, zones and nodes of a scenario, if the run leaves them in
 /// place.
-pub(crate) const PREFIX: &str = "load";
+pub const PREFIX: &str = "load";
 /// The name of the simulated Kubernetes cluster for runs that send only ADDs, without reporting
 /// pods as an operator would. It is used if the run leaves its objects in place.
 ///
@@ -35,15 +35,15 @@ pub(crate) const PREFIX: &str = "load";
 /// operator, the servers wait for that operator to return.
 const CLUSTER_WITHOUT_FACTS: &str = "load-without-facts";
 /// The name of the CNI network in the simulated ADDs.
-pub(crate) const NETWORK: &str = "pod-network";
+pub const NETWORK: &str = "pod-network";
 /// The namespace of all simulated pods.
-pub(crate) const NAMESPACE: &str = "load-pods";
+pub const NAMESPACE: &str = "load-pods";
 /// The boot id of all simulated nodes. It is constant because they never reboot.
-pub(crate) const BOOT_ID: &str = "5b1c9d0e-7f42-4a86-9d13-2c60f7e8ab94";
+pub const BOOT_ID: &str = "5b1c9d0e-7f42-4a86-9d13-2c60f7e8ab94";
 /// The rate of calls that a closed-loop round is assumed to reach. It is used to estimate the
 /// number of calls in the plan that the user confirms. It is high enough for the ADDs of fast
 /// servers plus the DELs of the clean-up.
-pub(crate) const FASTEST_PER_SECOND: u64 = 100_000;
+pub const FASTEST_PER_SECOND: u64 = 100_000;
 /// The lowest cluster version whose servers isolate a load test from real nodes and pods.
 const ISOLATING_VERSION: u32 = 7;
 /// The timeout for asking one server whether it is the leader. It is short so that an unresponsive
@@ -56,50 +56,50 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 const CONCURRENT_REGISTRATIONS: usize = 64;
 
 /// A cluster that has been prepared for a load test, with its subnets, nodes and client.
-pub(crate) struct Prepared {
+pub struct Prepared {
     /// A random number that makes this run's container ids and uids differ from those of other
     /// runs.
-    pub(crate) run: u64,
+    pub run: u64,
     /// A client that automatically follows the leader.
-    pub(crate) client: Client,
+    pub client: Client,
     /// The endpoint of the server that was the leader when the load began.
-    pub(crate) leader: String,
+    pub leader: String,
     /// The raft term when the load began.
-    pub(crate) term: u64,
-    pub(crate) cluster_id: String,
-    pub(crate) version: String,
-    pub(crate) members: usize,
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) subnets: Vec<Subnet>,
+    pub term: u64,
+    pub cluster_id: String,
+    pub version: String,
+    pub members: usize,
+    pub nodes: Vec<Node>,
+    pub subnets: Vec<Subnet>,
     /// The name of the simulated Kubernetes cluster. It is sent with every ADD and DEL, and is part
     /// of every claim's name.
-    pub(crate) cluster: String,
+    pub cluster: String,
     /// The connection options, for creating further clients.
-    pub(crate) options: Options,
+    pub options: Options,
     prefix: String,
     warm_target: u32,
     facts: Option<FactsSession>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Node {
-    pub(crate) name: String,
+pub struct Node {
+    pub name: String,
     /// The index of the vSwitch in the node's zone.
-    pub(crate) vswitch: usize,
+    pub vswitch: usize,
 }
 
 /// A subnet as it was actually created. Its name and address range may differ from those requested,
 /// but it has the requested size.
 #[derive(Clone, Debug)]
-pub(crate) struct Subnet {
-    pub(crate) name: String,
+pub struct Subnet {
+    pub name: String,
     /// The subnet's CIDR, or both CIDRs separated by a comma if it is dual-stack.
-    pub(crate) cidr: String,
+    pub cidr: String,
 }
 
 /// Whether a run's subnets and nodes are left on the cluster afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
+pub enum Keep {
     Nothing,
     /// Keep the subnets and nodes if only load tests use the cluster, and they do not conflict with
     /// an earlier run's objects. Otherwise create temporary ones.
@@ -109,29 +109,26 @@ pub(crate) enum Keep {
 }
 
 /// The subnets, nodes and Kubernetes state that a load test needs on the cluster.
-pub(crate) struct Requirements<'a> {
+pub struct Requirements<'a> {
     /// The name prefix for the vSwitches, zones and nodes, if they are kept after the run.
-    pub(crate) prefix: &'a str,
-    pub(crate) cidrs: &'a [String],
-    pub(crate) nodes: u32,
-    pub(crate) warm_target: u32,
+    pub prefix: &'a str,
+    pub cidrs: &'a [String],
+    pub nodes: u32,
+    pub warm_target: u32,
     /// The cooling period before a released address is reused. 0 selects the servers' default.
-    pub(crate) cooling_ms: u64,
-    pub(crate) seed: u64,
+    pub cooling_ms: u64,
+    pub seed: u64,
     /// The pods to report to the servers before the first ADD. If `None`, the run reports no
     /// Kubernetes state at all.
-    pub(crate) facts: Option<Vec<Report>>,
+    pub facts: Option<Vec<Report>>,
     /// The estimated total number of ADDs and DELs, for the plan that the user confirms.
-    pub(crate) calls: u64,
-    pub(crate) keep: Keep,
+    pub calls: u64,
+    pub keep: Keep,
 }
 
 /// Creates the subnets and nodes for a load test. Unless they are to be kept, [`Cluster::run`] or
 /// [`Cluster::finish`] removes them.
-pub(crate) async fn prepare(
-    cluster: &Cluster,
-    wanted: Requirements<'_>,
-) -> Result<Prepared, Error> {
+pub async fn prepare(cluster: &Cluster, wanted: Requirements<'_>) -> Result<Prepared, Error> {
     let zones = (0..wanted.cidrs.len())
         .cycle()
         .take(wanted.nodes as usize)
@@ -140,7 +137,7 @@ pub(crate) async fn prepare(
 }
 
 /// Like [`prepare`], but `zones` gives the index of each node's subnet.
-pub(crate) async fn prepare_in_zones(
+pub async fn prepare_in_zones(
     cluster: &Cluster,
     wanted: Requirements<'_>,
     zones: Vec<usize>,
@@ -219,7 +216,7 @@ async fn begin(
 /// Finds the server that reports itself as the leader, and returns its endpoint and status. It
 /// tries the `given` endpoints first. If one of those servers names another server as the leader,
 /// it also tries that one.
-pub(crate) async fn leader(
+pub async fn leader(
     client: &Client,
     given: &[String],
 ) -> Result<(String, ClusterStatusResponse), Error> {
@@ -316,7 +313,7 @@ fn node_fact(node: &Node, gone: bool) -> Report {
 }
 
 /// Returns the wall-clock time in milliseconds since the Unix epoch.
-pub(crate) fn now_ms() -> u64 {
+pub fn now_ms() -> u64 {
     now_ns() / 1_000_000
 }
 
@@ -330,7 +327,7 @@ fn now_ns() -> u64 {
 // === impl Prepared ===
 
 impl Prepared {
-    pub(crate) async fn add_node(&self, node: &Node) -> Result<(), Error> {
+    pub async fn add_node(&self, node: &Node) -> Result<(), Error> {
         self.report(|| node_fact(node, false));
         let request = RegisterNodeRequest {
             change: change(),
@@ -349,7 +346,7 @@ impl Prepared {
     }
 
     /// Removes the node, which also releases its pods' addresses.
-    pub(crate) async fn remove_node(&self, node: &Node) -> Result<(), Error> {
+    pub async fn remove_node(&self, node: &Node) -> Result<(), Error> {
         removal::remove_node(&self.client, &node.name).await?;
         self.report(|| node_fact(node, true));
         Ok(())
@@ -386,14 +383,14 @@ impl Prepared {
 
     /// Reports a change of the simulated Kubernetes state to the servers. It does nothing if this
     /// run reports no such state.
-    pub(crate) fn report(&self, fact: impl FnOnce() -> Report) {
+    pub fn report(&self, fact: impl FnOnce() -> Report) {
         if let Some(facts) = &self.facts {
             facts.report(fact());
         }
     }
 
     /// Returns the prefix that all container ids of this run share.
-    pub(crate) fn container_id_prefix(&self) -> String {
+    pub fn container_id_prefix(&self) -> String {
         let mut id = crate::target::container_id(self.run, 0);
         id.truncate(id.len() - 16);
         id

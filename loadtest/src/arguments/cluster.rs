@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
+use crate::{Cluster, Error, interrupt};
 use berth_client::Options;
 use berth_context::Context;
-use berth_loadtest::{Cluster, Error, interrupt};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, value_parser};

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use berth_loadtest::Cluster;
-use berth_loadtest::fill::Fill;
+use crate::Cluster;
+use crate::fill::Fill;
 use clap::Args;
 
 use super::ClusterArguments;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use berth_loadtest::Cluster;
-use berth_loadtest::hand_over::{ChangeMethod, HandOver};
+use crate::Cluster;
+use crate::hand_over::{ChangeMethod, HandOver};
 use clap::Args;
 
 use super::ClusterArguments;

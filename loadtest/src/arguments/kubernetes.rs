@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_loadtest::Error;
-use berth_loadtest::kubernetes::{Connection, Options};
-use berth_loadtest::scenario::{Churn, Scenario};
+use crate::Error;
+use crate::kubernetes::{Connection, Options};
+use crate::scenario::{Churn, Scenario};
 use clap::Args;
 
 use super::{OutputArguments, ScenarioArguments};

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::report::{Report, Tolerance};
+use crate::{Error, html};
 use berth_conventions::output::{note, print};
-use berth_loadtest::report::{Report, Tolerance};
-use berth_loadtest::{Error, html};
 use clap::Args;
 
 #[derive(Debug, Args)]

@@ -1,6 +1,6 @@
 //! Defines the options of `berth-loadtest run`.
 
-use berth_loadtest::{Error, Plan, System, Watched};
+use crate::{Error, Plan, Watched};
 use clap::Args;
 
 use super::{ClusterArguments, OutputArguments, ScenarioArguments};
@@ -11,10 +11,6 @@ pub struct RunArguments {
     scenario: ScenarioArguments,
     #[command(flatten)]
     pub cluster: ClusterArguments,
-    /// Test an etcd cluster at the endpoints instead of Berth. Each ADD is replaced by a
-    /// create-if-absent transaction of the same size
-    #[arg(long, conflicts_with_all = ["local", "context"])]
-    etcd: bool,
     /// Report this process's CPU time and memory; may be repeated
     #[arg(long, value_name = "NAME=PROCESS_ID", value_parser = Watched::parse)]
     watch: Vec<Watched>,
@@ -36,14 +32,9 @@ impl RunArguments {
 
     pub(super) fn plan_with(&self, default_scenario: &str) -> Result<Plan, Error> {
         let scenario = self.scenario.load(default_scenario)?;
-        let cluster = self.cluster.open()?;
         Ok(Plan {
             scenario,
-            system: if self.etcd {
-                System::Etcd(cluster)
-            } else {
-                System::Berth(cluster)
-            },
+            cluster: self.cluster.open()?,
             watched: self.watch.clone(),
         })
     }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use berth_loadtest::Error;
-use berth_loadtest::scenario::{Allocate, Check, Churn, Scenario, replay, whole_seconds};
+use crate::Error;
+use crate::scenario::{Allocate, Check, Churn, Scenario, replay, whole_seconds};
 use clap::Args;
 
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! Defines the options of `berth-loadtest search`.
 
-use berth_loadtest::report::Report;
-use berth_loadtest::{Error, search};
+use crate::report::Report;
+use crate::{Error, search};
 use clap::Args;
 
 use super::RunArguments;

@@ -9,15 +9,15 @@ use crate::target::{container_id, uid};
 
 /// The identity of one simulated pod and its sandbox.
 #[derive(Clone, Debug)]
-pub(crate) struct Pod {
-    pub(crate) name: String,
-    pub(crate) owner: &'static str,
-    pub(crate) node: String,
-    pub(crate) uid: String,
+pub struct Pod {
+    pub name: String,
+    pub owner: &'static str,
+    pub node: String,
+    pub uid: String,
     /// The sandbox's container id.
-    pub(crate) container_id: String,
-    pub(crate) invoked_at_ms: u64,
-    pub(crate) is_static: bool,
+    pub container_id: String,
+    pub invoked_at_ms: u64,
+    pub is_static: bool,
 }
 
 // === impl Pod ===
@@ -25,13 +25,7 @@ pub(crate) struct Pod {
 impl Pod {
     /// Creates a pod with one sandbox. `number` must be unique within the run, and determines the
     /// uid and container id.
-    pub(crate) fn new(
-        run: u64,
-        number: u64,
-        name: String,
-        owner: &'static str,
-        node: &str,
-    ) -> Self {
+    pub fn new(run: u64, number: u64, name: String, owner: &'static str, node: &str) -> Self {
         Self {
             name,
             owner,
@@ -43,7 +37,7 @@ impl Pod {
         }
     }
 
-    pub(crate) fn allocate(&self, cluster: &str) -> AllocateRequest {
+    pub fn allocate(&self, cluster: &str) -> AllocateRequest {
         AllocateRequest {
             attachment: Some(self.key(cluster)),
             pod: Some(PodIdentity {
@@ -58,7 +52,7 @@ impl Pod {
         }
     }
 
-    pub(crate) fn release(&self, cluster: &str) -> ReleaseRequest {
+    pub fn release(&self, cluster: &str) -> ReleaseRequest {
         ReleaseRequest {
             attachment: Some(self.key(cluster)),
             node: self.node.clone(),
@@ -70,7 +64,7 @@ impl Pod {
 
     /// Returns the report that the operator would send for this pod. `gone` is true if the pod was
     /// deleted.
-    pub(crate) fn fact(&self, gone: bool) -> Report {
+    pub fn fact(&self, gone: bool) -> Report {
         Report::Pod(PodFact {
             namespace: setup::NAMESPACE.into(),
             name: self.name.clone(),
@@ -83,7 +77,7 @@ impl Pod {
         })
     }
 
-    pub(crate) fn annotations(&self) -> impl Iterator<Item = (String, String)> {
+    pub fn annotations(&self) -> impl Iterator<Item = (String, String)> {
         let policy = || ("berth.io/static-address".to_owned(), "never".to_owned());
         self.is_static.then(policy).into_iter()
     }

@@ -22,7 +22,7 @@ pub(crate) fn is_temporary(name: &str) -> bool {
     name.starts_with(RESERVED_PREFIX)
 }
 
-pub(crate) fn vswitch(prefix: &str, at: usize) -> String {
+pub fn vswitch(prefix: &str, at: usize) -> String {
     format!("{prefix}-{at}")
 }
 

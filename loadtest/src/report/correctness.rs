@@ -22,7 +22,7 @@ pub struct Correctness {
 }
 
 impl Correctness {
-    pub(crate) fn new(counts: Counts, mut faults: Vec<String>, audit: Audit) -> Self {
+    pub fn new(counts: Counts, mut faults: Vec<String>, audit: Audit) -> Self {
         faults.extend(audit.faults.iter().chain(&audit.error).cloned());
         let mut correctness = Self {
             counts,

@@ -27,15 +27,15 @@ pub struct Election {
     pub leader: String,
 }
 
-pub(crate) trait Server {
+pub trait Server {
     /// Returns the current raft term and the leader's name, or `None` if the server does not answer
     /// or has no leader.
-    async fn leader(&self) -> Option<(u64, String)>;
+    fn leader(&self) -> impl Future<Output = Option<(u64, String)>>;
 }
 
 /// Runs `load`, and returns its result with the elections that happened after `first_term`. The
 /// servers are polled independently, so that a dead one does not delay the others.
-pub(crate) async fn watch<T, S: Server>(
+pub async fn watch<T, S: Server>(
     servers: &[S],
     first_term: u64,
     load: impl Future<Output = T>,

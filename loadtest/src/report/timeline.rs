@@ -80,7 +80,7 @@ pub(crate) struct Recording {
 }
 
 /// Records a run's requests, both as totals and as a timeline.
-pub(crate) struct Monitor {
+pub struct Monitor {
     begun: Instant,
     planned_length: Duration,
     unanswered: Cell<u64>,
@@ -150,11 +150,7 @@ impl Monitor {
 
     /// Runs `load`, and meanwhile records the timeline and prints progress. `addresses` samples the
     /// subnets' address counts.
-    pub(crate) async fn watch<T, F>(
-        &self,
-        load: impl Future<Output = T>,
-        addresses: impl Fn() -> F,
-    ) -> T
+    pub async fn watch<T, F>(&self, load: impl Future<Output = T>, addresses: impl Fn() -> F) -> T
     where
         F: Future<Output = AddressStates>,
     {

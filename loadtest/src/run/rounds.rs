@@ -17,7 +17,7 @@ use crate::report::{Report, Round};
 use crate::scenario::{Allocate, Scenario};
 use crate::target::Target;
 
-pub(super) async fn rounds<T: Target>(
+pub async fn rounds<T: Target>(
     scenario: &Allocate,
     target: &Timed<T>,
     watched: &[Watched],
@@ -110,14 +110,14 @@ fn build_round(
 
 /// Wraps a target to record its requests in the run's timeline, including those of the warm-up.
 #[derive(Clone)]
-pub(super) struct Timed<T> {
+pub struct Timed<T> {
     target: T,
     request: &'static str,
-    pub(super) monitor: Rc<Monitor>,
+    pub monitor: Rc<Monitor>,
 }
 
 impl<T> Timed<T> {
-    pub(super) fn new(scenario: &Allocate, target: T, request: &'static str) -> Self {
+    pub fn new(scenario: &Allocate, target: T, request: &'static str) -> Self {
         let rounds = (scenario.in_flight.len() + scenario.open_loop_per_second.len()) as u64;
         let seconds = rounds * (u64::from(scenario.warm_up_seconds) + u64::from(scenario.seconds));
         Self {
@@ -127,7 +127,7 @@ impl<T> Timed<T> {
         }
     }
 
-    pub(super) fn report(&self, system: &str, scenario: &Allocate, rounds: Vec<Round>) -> Report {
+    pub fn report(&self, system: &str, scenario: &Allocate, rounds: Vec<Round>) -> Report {
         let mut report = Report::new(
             system,
             Scenario::Allocate(scenario.clone()),

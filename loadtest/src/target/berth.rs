@@ -23,7 +23,7 @@ const DEADLINE_MS: u64 = 10_000;
 const KNOWN_AHEAD: u64 = 1_024;
 
 #[derive(Clone)]
-pub(crate) struct BerthAdd {
+pub struct BerthAdd {
     channel: Channel,
     prepared: Arc<Prepared>,
     answers: Arc<Mutex<Vec<Answer>>>,
@@ -35,7 +35,7 @@ type Answer = (u64, Vec<String>);
 // === impl BerthAdd ===
 
 impl BerthAdd {
-    pub(crate) async fn connect(prepared: Arc<Prepared>) -> Result<Self, Error> {
+    pub async fn connect(prepared: Arc<Prepared>) -> Result<Self, Error> {
         let endpoint = &prepared.leader;
         let pem = prepared.client.certificates().map(|files| files.current());
         let channel = Channel::connect(endpoint, pem.as_deref())
@@ -54,7 +54,7 @@ impl BerthAdd {
     /// Checks the answers so far for duplicate addresses, and returns them as a [`AddressBook`].
     /// This target never releases an address, so the check can be done after the load is over. That
     /// keeps it from slowing the load down.
-    pub(crate) fn into_book(self) -> AddressBook {
+    pub fn into_book(self) -> AddressBook {
         let mut book = AddressBook::without_releases();
         let mut answers = self.answers.lock();
         for (number, addresses) in answers.drain(..) {
@@ -65,12 +65,12 @@ impl BerthAdd {
 
     /// Returns the reports for the first pods, which are sent before any ADD. Each ADD then reports
     /// one more pod.
-    pub(crate) fn pods_known_before() -> Vec<Report> {
+    pub fn pods_known_before() -> Vec<Report> {
         (0..KNOWN_AHEAD).map(|number| fact(number, false)).collect()
     }
 
     /// Returns the encoded size of one ADD request in bytes, without HTTP/2 overhead.
-    pub(crate) fn payload_bytes(&self) -> usize {
+    pub fn payload_bytes(&self) -> usize {
         request(&self.prepared, 1).encoded_len()
     }
 }
@@ -97,7 +97,7 @@ impl Target for BerthAdd {
 }
 
 /// Builds the ADD request with this number. The nodes take turns.
-pub(crate) fn request(prepared: &Prepared, number: u64) -> AllocateRequest {
+pub fn request(prepared: &Prepared, number: u64) -> AllocateRequest {
     let id = mix(number ^ prepared.run);
     let nodes = &prepared.nodes;
     AllocateRequest {
@@ -138,7 +138,7 @@ fn fact(number: u64, gone: bool) -> Report {
 
 /// Returns a container id of 64 hex digits, like those of container runtimes. The last 16 digits
 /// are `number`.
-pub(crate) fn container_id(run: u64, number: u64) -> String {
+pub fn container_id(run: u64, number: u64) -> String {
     let parts = [0, 1, 2].map(|part| mix(run.wrapping_add(part)));
     format!(
         "{:016x}{:016x}{:016x}{number:016x}",
@@ -147,7 +147,7 @@ pub(crate) fn container_id(run: u64, number: u64) -> String {
 }
 
 /// Formats a pseudo-random UUID from `id`, for use as a pod's uid.
-pub(crate) fn uid(id: u64) -> String {
+pub fn uid(id: u64) -> String {
     let rest = mix(id);
     format!(
         "{:08x}-{:04x}-4{:03x}-8{:03x}-{:012x}",

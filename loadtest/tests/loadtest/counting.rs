@@ -4,7 +4,7 @@
 use berth_loadtest::fill::{Fill, FillReport, fill};
 use berth_loadtest::report::{Correctness, Report};
 use berth_loadtest::scenario::{Amount, Scenario};
-use berth_loadtest::{Cluster, Plan, System, Watched, run};
+use berth_loadtest::{Cluster, Plan, Watched, run};
 
 use crate::fake::{Fake, Fault};
 
@@ -12,7 +12,7 @@ fn load(fault: Fault, scenario: Scenario) -> Report {
     let fake = Fake::start(fault);
     let plan = Plan {
         scenario,
-        system: System::Berth(Cluster::at([fake.endpoint])),
+        cluster: Cluster::at([fake.endpoint]),
         watched: vec![Watched {
             name: "self".into(),
             id: std::process::id(),

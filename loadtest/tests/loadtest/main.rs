@@ -1,7 +1,4 @@
-//! The load tester against fake servers and small programs.
+//! The load tester against fake servers.
 
 mod counting;
 mod fake;
-mod generated;
-mod plugins;
-mod ready;

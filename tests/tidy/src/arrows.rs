@@ -145,8 +145,18 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "berth-bench",
+        &[
+            "berth-client",
+            "berth-loadtest",
+            "berth-proto",
+            "berth-telemetry",
+        ],
+    ),
+    (
         "berth-integration",
         &[
+            "berth-bench",
             "berth-client",
             "berth-cloud-sim",
             "berth-domain",

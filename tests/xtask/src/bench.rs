@@ -66,7 +66,7 @@ pub struct Arguments {
     /// Live allocations of the ledger alone and of the restart [default: 1000000]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1_000..=4_000_000))]
     live: Option<u64>,
-    /// Measures the programs in this folder, instead of building them: those that people got from elsewhere
+    /// Measures the programs in this folder, instead of building them. Some parts also need berth-bench there
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
     /// Optimises berthd by a profile, as `dist --profile-guided` does; this builds it twice more

@@ -28,9 +28,9 @@ const GENERATORS: &[Generator] = &[
         tool: None,
     },
     Generator {
-        files: "the load tester's client for etcd",
-        package: "berth-loadtest",
-        tests: &["--test=loadtest", "generated::"],
+        files: "the benchmark's client for etcd",
+        package: "berth-bench",
+        tests: &["--lib", "etcd::"],
         tool: None,
     },
     Generator {

@@ -16,9 +16,17 @@ use tokio::process::Command;
 
 use crate::programs::client;
 
+/// The commands that belong to `berth-bench`. It shares the load tester's safeguards.
+const BENCHMARKS: [&str; 3] = ["history", "plugins", "storm"];
+
 /// The folder is its home, and takes its temporary files.
 fn load_test(folder: &Path, words: &str) -> Command {
-    let mut command = Command::new(binary("berth-loadtest").expect("it is built"));
+    let program = if BENCHMARKS.iter().any(|name| words.starts_with(name)) {
+        "berth-bench"
+    } else {
+        "berth-loadtest"
+    };
+    let mut command = Command::new(binary(program).expect("it is built"));
     command
         .env_clear()
         .env("XDG_CONFIG_HOME", folder)

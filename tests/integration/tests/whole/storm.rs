@@ -1,7 +1,7 @@
 //! Nodes die at once, and their static pods start on others: three real replicas, nodes played by clients.
 
 use crate::programs::steady_leader;
-use berth_loadtest::storm::{DeathNotice, Storm, StormReport, measure};
+use berth_bench::storm::{DeathNotice, Storm, StormReport, measure};
 use berth_testkit::process::Cluster;
 use berth_testkit::repetitions;
 

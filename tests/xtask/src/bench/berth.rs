@@ -26,16 +26,16 @@ const TLS_FLAGS: [[&str; 3]; 2] = [
 #[derive(Clone, Debug)]
 pub struct Programs {
     pub berthd: PathBuf,
-    /// The plugin; the other programs of a plain build stand beside it.
     pub berth_cni: PathBuf,
     pub berthctl: PathBuf,
-    pub loadtest: PathBuf,
     pub apply_speed: PathBuf,
+    /// The folder with all programs of a plain build.
+    pub folder: PathBuf,
 }
 
 /// Builds them, without a profile. With all that people get, so that a release build before or after this one shares its libraries.
 pub fn build(with_ledger: bool, interrupt: &Interrupt) -> Result<Programs> {
-    let packages = [&build::PROGRAMS[..], &["berth-long-history"]].concat();
+    let packages = [&build::PROGRAMS[..], &["berth-bench", "berth-long-history"]].concat();
     build::run(build::cargo(&packages)?.arg("--release"), interrupt)?;
     if with_ledger {
         let mut cargo = build::cargo(&["berth-domain"])?;
@@ -55,8 +55,8 @@ pub fn programs(folder: &Path) -> Result<Programs> {
         berthd: folder.join("berthd"),
         berth_cni: folder.join("berth-cni"),
         berthctl: folder.join("berthctl"),
-        loadtest: folder.join("berth-loadtest"),
         apply_speed: folder.join("examples/apply_speed"),
+        folder,
     })
 }
 

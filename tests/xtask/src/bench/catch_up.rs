@@ -12,6 +12,7 @@ use berth_testkit_core::measurement::{Row, Section, median};
 use rustix::process::Signal;
 use serde::Deserialize;
 
+use super::load;
 use super::reports::Latency;
 use super::servers::Servers;
 use super::settings::LIVE_JUDGED;
@@ -108,7 +109,7 @@ fn join_under_load(bench: &Bench<'_>, servers: &mut Servers, all: &[Server]) -> 
     let before = revision()?;
     let load_seconds = || revision().map(|now| (now - before) / f64::from(OFFERED));
     let seconds = CALM_SECONDS + bench.settings.windows * WINDOW_SECONDS;
-    let running = bench.load.start("run", |command| {
+    let running = bench.load.start(load::RUN, |command| {
         command.args(["--endpoints", &endpoint, "--scenario", "allocate"]);
         command.args(["--in-flight", "", "--open-loop", &OFFERED.to_string()]);
         command.args(["--seconds", &seconds.to_string(), "--warm-up-seconds", "1"]);

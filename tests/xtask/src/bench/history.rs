@@ -87,7 +87,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
         .ready(&server.endpoint())?
         .report::<Ready>(&mut servers)?;
     let before = servers.resident_bytes();
-    let running = bench.load.start("history", |command| {
+    let running = bench.load.start(["berth-bench", "history"], |command| {
         command.args([
             "--endpoints",
             &server.endpoint(),
@@ -164,7 +164,7 @@ fn write_week(bench: &Bench<'_>, events: &str, data: &Path) -> Result<()> {
         Ok(())
     };
     let name = "berth-long-history";
-    let mut writer = child::tethered(&bench.programs.berth_cni.with_file_name(name));
+    let mut writer = child::tethered(&bench.programs.folder.join(name));
     let Some(folder) = &bench.settings.keep_history else {
         return run(name, writer.arg(data).arg(events));
     };

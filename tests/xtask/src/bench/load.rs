@@ -1,4 +1,4 @@
-//! Runs the load tester against one system, and reads its report.
+//! Runs `berth-loadtest` or `berth-bench` against one system, and reads the report.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -21,10 +21,16 @@ use crate::interrupt::Interrupt;
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 pub const HOST_LOCAL: &str = "/usr/lib/cni/host-local";
 
-/// The load tester, with what is the same in all its runs.
+/// A program, and one of its subcommands.
+type Verb = [&'static str; 2];
+
+pub const RUN: Verb = ["berth-loadtest", "run"];
+
+/// Runs the load-testing programs, with the settings that all runs share.
 #[derive(Debug)]
 pub struct Load<'a> {
-    program: PathBuf,
+    /// The folder with `berth-loadtest` and `berth-bench`.
+    programs: PathBuf,
     berth_cni: PathBuf,
     settings: &'a Settings,
     folder: PathBuf,
@@ -51,7 +57,7 @@ impl<'a> Load<'a> {
         interrupt: &'a Interrupt,
     ) -> Self {
         Self {
-            program: programs.loadtest.clone(),
+            programs: programs.folder.clone(),
             berth_cni: programs.berth_cni.clone(),
             settings,
             folder: folder.to_owned(),
@@ -60,25 +66,29 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// ADDs, or with `--etcd` in `more` its transactions; the servers end afterwards.
-    pub fn allocate(
-        &self,
-        mut servers: Servers,
-        tls: Option<&Authority>,
-        more: &[&str],
-    ) -> Result<Run> {
+    /// Sends ADDs to Berth's servers, and then ends the servers.
+    pub fn allocate(&self, servers: Servers, tls: Option<&Authority>) -> Result<Run> {
+        self.rounds(RUN, servers, tls)
+    }
+
+    /// Sends transactions to etcd in the same rounds as [`Self::allocate`], and then ends etcd.
+    pub fn transact(&self, servers: Servers, tls: Option<&Authority>) -> Result<Run> {
+        self.rounds(["berth-bench", "etcd"], servers, tls)
+    }
+
+    fn rounds(&self, verb: Verb, mut servers: Servers, tls: Option<&Authority>) -> Result<Run> {
         let flags = [["--tls-ca", "--tls-cert", "--tls-key"]];
         let tls = tls::arguments(tls, "admin", "load", &flags)?;
-        self.run(&mut servers, |command| {
+        self.run(verb, &mut servers, |command| {
             self.allocate_arguments(command);
-            command.args(more).args(&tls);
+            command.args(&tls);
         })
     }
 
     /// Pods that come and go; the servers end afterwards.
     pub fn churn(&self, mut servers: Servers) -> Result<Run> {
         let seconds = self.settings.churn_seconds.to_string();
-        self.run(&mut servers, |command| {
+        self.run(RUN, &mut servers, |command| {
             command.args(["--scenario", "churn", "--seconds", &seconds]);
         })
     }
@@ -90,7 +100,7 @@ impl<'a> Load<'a> {
         data: &std::path::Path,
     ) -> Result<T> {
         let settings = self.settings;
-        let running = self.start("plugins", |command| {
+        let running = self.start(["berth-bench", "plugins"], |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             command.arg("--berth-cni").arg(&self.berth_cni);
             command
@@ -105,7 +115,7 @@ impl<'a> Load<'a> {
 
     /// So many allocations, which stay.
     pub fn fill(&self, servers: &mut Servers, allocations: u64) -> Result<Filled> {
-        let running = self.start("fill", |command| {
+        let running = self.start(["berth-loadtest", "fill"], |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             command.args(["--allocations", &allocations.to_string()]);
         })?;
@@ -114,7 +124,7 @@ impl<'a> Load<'a> {
 
     /// ADDs that arrive at this rate, one round.
     pub fn offered(&self, servers: &mut Servers, per_second: u32, seconds: u32) -> Result<Run> {
-        self.run(servers, |command| {
+        self.run(RUN, servers, |command| {
             command.args(["--scenario", "allocate", "--in-flight", ""]);
             command.args(["--open-loop", &per_second.to_string()]);
             command.args(["--seconds", &seconds.to_string()]);
@@ -129,7 +139,7 @@ impl<'a> Load<'a> {
         cycles: u32,
         victims: &[String],
     ) -> Result<T> {
-        let running = self.start("hand-over", |command| {
+        let running = self.start(["berth-loadtest", "hand-over"], |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             command.args(["--cycles", &cycles.to_string()]);
             for victim in victims {
@@ -141,7 +151,7 @@ impl<'a> Load<'a> {
 
     /// Ten of fifty nodes die at once, by this word.
     pub fn storm<T: DeserializeOwned>(&self, servers: &mut Servers, word: &str) -> Result<T> {
-        let running = self.start("storm", |command| {
+        let running = self.start(["berth-bench", "storm"], |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             command.args(["--word", word]);
         })?;
@@ -150,7 +160,7 @@ impl<'a> Load<'a> {
 
     /// Begins to wait for a server that may not have been started yet.
     pub fn ready(&self, endpoint: &str) -> Result<Running<'a>> {
-        self.start("ready", |command| {
+        self.start(["berth-bench", "ready"], |command| {
             command.args(["--endpoint", endpoint]);
         })
     }
@@ -164,8 +174,8 @@ impl<'a> Load<'a> {
         command.args(["--open-loop", &settings.open_loop]);
     }
 
-    fn run(&self, servers: &mut Servers, say: impl Fn(&mut Command)) -> Result<Run> {
-        let running = self.start("run", |command| {
+    fn run(&self, verb: Verb, servers: &mut Servers, say: impl Fn(&mut Command)) -> Result<Run> {
+        let running = self.start(verb, |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             for watched in servers.watched() {
                 command.args(["--watch", &watched]);
@@ -175,10 +185,11 @@ impl<'a> Load<'a> {
         running.report(servers)
     }
 
-    pub(super) fn start(&self, verb: &str, say: impl FnOnce(&mut Command)) -> Result<Running<'a>> {
-        let mut command = child::tethered(&self.program);
-        say(command.arg(verb));
-        self.spawn("berth-loadtest", command, verb)
+    pub(super) fn start(&self, verb: Verb, say: impl FnOnce(&mut Command)) -> Result<Running<'a>> {
+        let [program, subcommand] = verb;
+        let mut command = child::tethered(&self.programs.join(program));
+        say(command.arg(subcommand));
+        self.spawn(program, command, subcommand)
     }
 
     /// Starts a program that writes its report to the file after `--json`.

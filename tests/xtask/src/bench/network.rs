@@ -214,7 +214,7 @@ impl Run<'_> {
         std::fs::create_dir(&certificates).map_err(|error| {
             Error::system(format!("cannot make {}", certificates.display()), &error)
         })?;
-        let running = bench.load.start("network", |command| {
+        let running = bench.load.start(["berth-bench", "network"], |command| {
             command.args(["--endpoints", &servers.endpoints(), "--load", load]);
             command.args(["--nodes", &nodes.to_string(), "--pods", &pods.to_string()]);
             command.args(["--seconds", &seconds.to_string()]);

@@ -13,7 +13,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Section>> {
     // The folder is removed even if the program is killed.
     let scratch = super::servers::Servers::new("quiet", bench.data)?;
     command
-        .env("BERTH_BIN_DIR", bench.programs.berth_cni.with_file_name(""))
+        .env("BERTH_BIN_DIR", &bench.programs.folder)
         .env("TMPDIR", scratch.root().canonicalize()?);
     let running = bench.load.spawn(PROGRAM, command, "quiet")?;
     running.finish(String::new)

@@ -54,15 +54,11 @@ fn take_turns(bench: &Bench<'_>) -> Result<[Vec<Run>; 3]> {
         for (runs, (system, replicas)) in runs.iter_mut().zip([(ONE, 1), (THREE, 3)]) {
             announce(system);
             let (servers, _) = berth::start(bench, replicas, tls)?;
-            runs.push(bench.load.allocate(servers, tls, &[])?);
+            runs.push(bench.load.allocate(servers, tls)?);
         }
         if let Some(etcd) = bench.etcd {
             announce(ETCD);
-            runs[2].push(
-                bench
-                    .load
-                    .allocate(etcd.start(bench.data, tls)?, tls, &["--etcd"])?,
-            );
+            runs[2].push(bench.load.transact(etcd.start(bench.data, tls)?, tls)?);
         }
     }
     Ok(runs)

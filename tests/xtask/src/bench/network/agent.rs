@@ -113,7 +113,7 @@ pub(super) fn measure(
     let mut agent = Servers::new("agent", bench.data)?;
     let mut command = child::tethered(Path::new("nsenter"));
     command.arg(format!("--net={}", path(&namespaces.node)));
-    command.arg(bench.programs.berth_cni.with_file_name("berth-agent"));
+    command.arg(bench.programs.folder.join("berth-agent"));
     command.args(["--endpoint", &servers.endpoints(), "--node", name]);
     command.args([
         "--identity",
