@@ -49,9 +49,6 @@ pub fn clean(cluster: &Cluster, is_dry_run: bool, print_line: impl Fn(&str)) -> 
 /// Returns the reason why the user must confirm the removal of this run's objects, or `None` if it
 /// is clearly safe.
 fn confirmation_reason(found: &Inventory, prefix: &str) -> Option<&'static str> {
-    if found.status.is_none() {
-        return Some("These servers are too old to say whether that run is still going.");
-    }
     (found.is_shared() && !names::is_temporary(prefix)).then_some(
         "Load tests use these names, but they are not reserved, and others use this cluster.",
     )
@@ -66,10 +63,7 @@ async fn find_ended_runs<'a>(
             break;
         }
         tokio::time::sleep(CHECK_EVERY).await;
-        let open = inventory::status(client)
-            .await?
-            .unwrap_or_default()
-            .reporting_clusters;
+        let open = inventory::status(client).await?.reporting_clusters;
         for running in open
             .iter()
             .filter_map(|name| names::prefix_of_presence(name))

@@ -149,14 +149,8 @@ async fn run_churn(
     search_multiple: Option<u64>,
 ) -> Result<Report, Error> {
     let story = &mut story.clone();
-    let is_as_released = search_multiple.is_none() && story.has_only_short_forms();
-    // Make the run fail if a subnet becomes full. Skip this check for a command that older releases
-    // could also run, because such a command may fill a subnet exactly on purpose. It is then
-    // checked only against the forecast.
-    let is_local = !cluster.servers().is_empty();
-    if is_local || search_multiple.is_some() || !story.has_old_format() {
-        story.thresholds.forbid_full_subnets();
-    }
+    let is_measurement = search_multiple.is_none() && story.has_only_short_forms();
+    story.thresholds.forbid_full_subnets();
     let forecast = churn::forecast(story)?;
     let wanted = Requirements {
         prefix: setup::PREFIX,
@@ -170,7 +164,7 @@ async fn run_churn(
             .pod_starts()
             .saturating_mul(2)
             .saturating_mul(search_multiple.unwrap_or(1)),
-        keep: if is_as_released {
+        keep: if is_measurement {
             Keep::OnOwnCluster
         } else {
             Keep::Nothing

@@ -44,8 +44,6 @@ pub const BOOT_ID: &str = "5b1c9d0e-7f42-4a86-9d13-2c60f7e8ab94";
 /// number of calls in the plan that the user confirms. It is high enough for the ADDs of fast
 /// servers plus the DELs of the clean-up.
 pub const FASTEST_PER_SECOND: u64 = 100_000;
-/// The lowest cluster version whose servers isolate a load test from real nodes and pods.
-const ISOLATING_VERSION: u32 = 7;
 /// The timeout for asking one server whether it is the leader. It is short so that an unresponsive
 /// server does not delay asking the others.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -145,7 +143,7 @@ pub async fn prepare_in_zones(
     let client = cluster.client()?;
     let options = cluster.options();
     let (leader, status) = leader(&client, &options.endpoints).await?;
-    let plan = begin(cluster, &client, &wanted, &leader, &status).await?;
+    let plan = begin(cluster, &client, &wanted, &leader).await?;
     let mut subnets = Vec::new();
     for at in 0..plan.subnets.len() {
         subnets.push(create_subnet(&client, &plan, at, wanted.cooling_ms).await?);
@@ -181,22 +179,10 @@ async fn begin(
     client: &Client,
     wanted: &Requirements<'_>,
     leader: &str,
-    status: &ClusterStatusResponse,
 ) -> Result<Plan, Error> {
     let found = Inventory::read(client).await?;
     let plan = Plan::new(wanted, &found, leader.starts_with("https://"))?;
     if found.is_shared() {
-        let has_old_member = status.cluster_version < ISOLATING_VERSION
-            && status
-                .member_versions
-                .iter()
-                .any(|member| member.highest < ISOLATING_VERSION);
-        if found.status.is_none() || has_old_member {
-            return Err(Error::Refused(
-                "others use this cluster, and servers before 0.4.0 cannot keep a load test from real nodes and pods; upgrade all of them, \
-                 or use --local".into(),
-            ));
-        }
         let mut text = plan.text(wanted, &found, leader);
         text.extend(cluster.warning.iter().map(|line| format!("\n  {line}")));
         cluster.confirm(&text).await?;
@@ -204,9 +190,7 @@ async fn begin(
     if let Some(line) = &plan.note {
         note(line);
     }
-    if found.status.is_some() {
-        cluster.mark_active(&plan.prefix).await?;
-    }
+    cluster.mark_active(&plan.prefix).await?;
     if names::is_temporary(&plan.prefix) {
         cluster.remove_afterwards(&plan.prefix);
     }

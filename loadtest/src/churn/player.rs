@@ -42,9 +42,7 @@ pub(super) struct Player<D> {
     monitor: Rc<Monitor>,
     scheduler: RefCell<Scheduler>,
     slots: RefCell<HashMap<Replica, Rc<Mutex<Slot>>>>,
-    /// True if the ADDs of the initial pods are reported separately from the other ADDs. Older
-    /// releases of the load tester counted them together. So this is false for scenarios that those
-    /// releases could also run, which keeps the reports comparable.
+    /// True if the ADDs of the initial pods are reported separately from the other ADDs.
     counts_initial_apart: bool,
     termination: Duration,
     /// The tasks of the pods that are still terminating while their replacements run, keyed by

@@ -16,9 +16,8 @@ pub(super) const PAGE_SIZE: u32 = 500;
 pub(crate) struct Inventory {
     pub(crate) vswitches: Vec<v1::VSwitch>,
     pub(crate) nodes: Vec<v1::Node>,
-    /// The leading server's report on who uses the cluster. It is `None` if that server is too old
-    /// to keep load tests apart from real workloads.
-    pub(crate) status: Option<v1::GetLoadTestStatusResponse>,
+    /// The leading server's report on who uses the cluster.
+    pub(crate) status: v1::GetLoadTestStatusResponse,
 }
 
 impl Inventory {
@@ -33,10 +32,7 @@ impl Inventory {
     /// Returns true if anything other than load tests uses the cluster. A connected Berth operator
     /// counts as a user, because a new installation may not have any subnets or nodes yet.
     pub(crate) fn is_shared(&self) -> bool {
-        let mut reporting = self
-            .status
-            .iter()
-            .flat_map(|status| &status.reporting_clusters);
+        let mut reporting = self.status.reporting_clusters.iter();
         self.owners().any(|prefix| prefix.is_none())
             || reporting.any(|name| !names::is_temporary(name) && name != names::KEPT_CLUSTER)
     }
@@ -84,17 +80,9 @@ pub(crate) fn count_with_noun(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-pub(crate) async fn status(
-    client: &Client,
-) -> Result<Option<v1::GetLoadTestStatusResponse>, Error> {
-    match client.get_load_test_status(Default::default()).await {
-        Ok(status) => Ok(Some(status)),
-        Err(berth_client::Error::Protocol {
-            code: tonic::Code::Unimplemented,
-            ..
-        }) => Ok(None),
-        Err(source) => Err(failed("ask who uses the cluster", source)),
-    }
+pub(crate) async fn status(client: &Client) -> Result<v1::GetLoadTestStatusResponse, Error> {
+    let status = client.get_load_test_status(Default::default()).await;
+    status.map_err(|source| failed("ask who uses the cluster", source))
 }
 
 pub(crate) async fn vswitches(client: &Client) -> Result<Vec<v1::VSwitch>, Error> {

@@ -153,18 +153,12 @@ impl Churn {
         short.into_iter().chain(self.stateful_set.clone()).collect()
     }
 
-    /// Returns true if the scenario uses only the kinds of workload that releases up to 0.3.0
-    /// supported. Such a scenario runs as it did in those releases. Its report counts requests in
-    /// the same way, and it leaves the same objects on the cluster.
+    /// Returns true if the scenario has no workload tables, drains or replay, like the built-in
+    /// `churn`. Such a scenario is a measurement: its report counts all ADDs together, and it may
+    /// leave its subnets on a cluster that only load tests use.
     pub(crate) fn has_only_short_forms(&self) -> bool {
         let tables = self.deployment.len() + self.jobs.len() + self.stateful_set.len();
         tables + self.drains().count() == 0 && self.replay.is_none()
-    }
-
-    /// Returns true if the scenario looks like one written for a release up to 0.3.0. Those
-    /// releases required the key `statics`, even if it was 0.
-    pub(crate) fn has_old_format(&self) -> bool {
-        self.statics.is_some() && self.has_only_short_forms()
     }
 
     pub(crate) fn drains(&self) -> impl Iterator<Item = &Drain> {

@@ -88,7 +88,7 @@ impl Replay {
             self.recorded_seconds
         )];
         if !self.trace.has_all_pods {
-            warnings.push("the export begins after the cluster did, and names no standing pods. If some ran all the time, export with --since and a berthctl and servers after 0.4.0, or add them with --set 'deployment={replicas=COUNT}'".to_owned());
+            warnings.push("the export begins after the cluster did, and names no standing pods. If some ran all the time, export with --since, or add them with --set 'deployment={replicas=COUNT}'".to_owned());
         }
         if churn.seconds != self.recorded_seconds {
             warnings.push(format!(

@@ -89,25 +89,6 @@ fn settings_take_effect() {
     assert!(churn.warnings().is_empty());
 }
 
-/// Promise: a file has the old format only with `statics` and without tables, also after a setting.
-#[test]
-fn the_old_format_is_recognized() {
-    for (setting, is_old) in [
-        ("seed=2", true),
-        ("statics=0", true),
-        ("statics=", false),
-        ("deployment={replicas=1}", false),
-    ] {
-        let mut scenario = Scenario::load("churn").unwrap();
-        scenario.set(setting).unwrap();
-        scenario.set("seconds=5").unwrap();
-        assert!(
-            matches!(scenario, Scenario::Churn(churn) if churn.has_old_format() == is_old),
-            "{setting}"
-        );
-    }
-}
-
 /// Promise: a value with a unit means the same as the bare number in its key's unit.
 #[test]
 fn values_may_have_units() {

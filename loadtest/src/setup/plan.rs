@@ -111,7 +111,7 @@ impl Plan {
         leader: &str,
     ) -> String {
         let calls = wanted.calls.saturating_add(2 * u64::from(wanted.nodes));
-        let history = history(&found.status.clone().unwrap_or_default(), calls);
+        let history = history(&found.status, calls);
         [
             format!(
                 "Others use the cluster at {leader}: it has {}. The plan:",

@@ -1,6 +1,7 @@
 //! An address manager of one page, honest or wrong in one named way.
 
 mod admin;
+mod checks;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -66,6 +67,7 @@ impl Fake {
                 Server::builder()
                     .add_service(AllocatorServer::new(fake.clone()))
                     .add_service(FactsServer::new(fake.clone()))
+                    .add_service(checks_server::ChecksServer::new(fake.clone()))
                     .add_service(AdminServer::new(fake))
                     .serve_with_incoming(TcpListenerStream::new(listener))
                     .await
