@@ -8,22 +8,18 @@ mod settings;
 mod tests;
 mod units;
 
-use std::io::Read;
 use std::path::Path;
 
+use berth_conventions::input;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::{Error, text_file};
+use crate::Error;
 pub use churn::{Churn, Deployment, Drain, Jobs, RollingUpdate, Rollout, Stage, StatefulSet};
 pub use units::{Amount, whole_seconds};
 
 /// The percentage of addresses in use above which a subnet counts as full.
 pub(crate) const FULL_PERCENT: f64 = 99.0;
-
-/// The largest scenario file that is accepted. A larger file is probably an exported history, which
-/// needs `--replay`.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The name and TOML text of each built-in scenario.
 pub const BUILT_IN: [(&str, &str); 9] = [
@@ -156,18 +152,10 @@ impl Scenario {
                 "there is no such file or built-in scenario; name a TOML file or one of {names}"
             )));
         }
-        let mut text = String::new();
-        let read = text_file::open(Path::new(name))
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-        read.map_err(|source| Error::File {
+        let text = input::text_file(Path::new(name)).map_err(|source| Error::File {
             path: name.into(),
             source,
         })?;
-        require(
-            text.len() as u64 <= FILE_BYTES_MAX,
-            "a scenario can have 1 MiB at most; name a TOML file, or use --replay for a history",
-        )
-        .map_err(refused)?;
         Self::parse_with(&text, check).map_err(refused)
     }
 

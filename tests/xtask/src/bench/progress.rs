@@ -1,11 +1,12 @@
 //! How far the bench is, and how long it will still take.
 
 use std::io::{BufRead, BufReader, IsTerminal, Read};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Often enough for a bar that moves.
 const REDRAWN_EVERY: Duration = Duration::from_millis(250);
@@ -97,7 +98,7 @@ impl Progress {
     }
 
     fn course(&self) -> MutexGuard<'_, Course> {
-        self.course.lock().unwrap_or_else(PoisonError::into_inner)
+        self.course.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{ChildStdin, ChildStdout, Stdio};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use serde_json::Value;
 
 use super::PATIENCE;
@@ -65,7 +66,7 @@ impl Facts {
 
     /// Reports one fact; the line's number.
     pub fn tell(&self, fact: &Value) -> Result<u64> {
-        let mut sending = lock(&self.sending);
+        let mut sending = self.sending.lock();
         let input = sending
             .input
             .as_mut()
@@ -80,22 +81,21 @@ impl Facts {
     pub fn wait_until_taken(&self, line: u64) -> Result<()> {
         let (taken, changed) = &*self.taken;
         let begun = Instant::now();
-        let mut taken = lock(taken);
+        let mut taken = taken.lock();
         while *taken < line {
             self.interrupt.check()?;
             if begun.elapsed() > PATIENCE {
                 return Err(Error::new("the leader does not acknowledge the facts"));
             }
-            let waited = changed.wait_timeout(taken, LOOK_EVERY);
-            taken = waited.unwrap_or_else(PoisonError::into_inner).0;
+            changed.wait_for(&mut taken, LOOK_EVERY);
         }
         Ok(())
     }
 
     /// Ends the input; what was said stands while the process runs on. Its id.
     pub fn release(&self) -> Option<u32> {
-        lock(&self.sending).input = None;
-        lock(&self.process).take().map(Group::release)
+        self.sending.lock().input = None;
+        self.process.lock().take().map(Group::release)
     }
 }
 
@@ -107,13 +107,8 @@ fn note_acknowledged(output: ChildStdout, taken: &(Mutex<u64>, Condvar)) {
         if let Some(number) =
             document.and_then(|document| document.get("acknowledged_line")?.as_u64())
         {
-            *lock(&taken.0) = number;
+            *taken.0.lock() = number;
             taken.1.notify_all();
         }
     }
-}
-
-/// A worker that panicked is reported by its scope; the value is whole all the same.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::PATIENCE;
@@ -96,7 +96,7 @@ impl Fleet {
                         after.join(",")
                     )
                 });
-                lock(&self.moves).push(wrong);
+                self.moves.lock().push(wrong);
                 Ok(())
             }
         }
@@ -109,7 +109,7 @@ impl Fleet {
 
     /// Where a pod is and what it has.
     pub fn whereabouts(&self, pod: &str) -> Result<(String, Vec<String>)> {
-        let running = lock(&self.running);
+        let running = self.running.lock();
         let found = running
             .get(pod)
             .ok_or(Error::new(format!("{pod} does not run")))?;
@@ -117,7 +117,8 @@ impl Fleet {
     }
 
     pub fn names(&self, owner: Owner) -> Vec<String> {
-        lock(&self.running)
+        self.running
+            .lock()
             .iter()
             .filter(|(_, pod)| pod.owner == owner)
             .map(|(name, _)| name.clone())
@@ -126,21 +127,21 @@ impl Fleet {
 
     /// Takes the measurements made since the last call.
     pub fn drain_samples(&self) -> Vec<Sample> {
-        std::mem::take(&mut *lock(&self.samples))
+        std::mem::take(&mut *self.samples.lock())
     }
 
     /// Every time two pods held one address.
     pub fn duplicates(&self) -> Vec<String> {
-        lock(&self.ownership).duplicates().to_vec()
+        self.ownership.lock().duplicates().to_vec()
     }
 
     pub fn held(&self) -> usize {
-        lock(&self.ownership).held()
+        self.ownership.lock().held()
     }
 
     /// One entry per re-creation: what went wrong, if anything.
     pub fn moves(&self) -> Vec<Option<String>> {
-        lock(&self.moves).clone()
+        self.moves.lock().clone()
     }
 
     pub fn facts(&self) -> &Facts {
@@ -177,16 +178,16 @@ impl Fleet {
                         retries,
                         hand_over,
                     };
-                    lock(&self.samples).push(sample);
+                    self.samples.lock().push(sample);
                     for address in &addresses {
-                        lock(&self.ownership).take(address, &sandbox.container);
+                        self.ownership.lock().take(address, &sandbox.container);
                     }
                     let running = Running {
                         sandbox,
                         owner,
                         addresses: addresses.clone(),
                     };
-                    lock(&self.running).insert(pod.to_owned(), running);
+                    self.running.lock().insert(pod.to_owned(), running);
                     return Ok(addresses);
                 }
                 Err(words) if begun.elapsed() > PATIENCE => {
@@ -206,10 +207,12 @@ impl Fleet {
     }
 
     fn stop(&self, pod: &str) -> Result<Running> {
-        let removed = lock(&self.running).remove(pod);
+        let removed = self.running.lock().remove(pod);
         let running = removed.ok_or(Error::new(format!("{pod} does not run")))?;
         for address in &running.addresses {
-            lock(&self.ownership).give_back(address, &running.sandbox.container);
+            self.ownership
+                .lock()
+                .give_back(address, &running.sandbox.container);
         }
         self.delete(&running.sandbox)?;
         self.facts
@@ -265,9 +268,4 @@ fn fact(sandbox: &Sandbox, owner: Owner, gone: bool) -> serde_json::Value {
         "kind": "pod", "namespace": NAMESPACE, "name": sandbox.pod, "uid": sandbox.uid, "node": sandbox.node,
         "annotations": annotations, "owner": owner.name(), "gone": gone,
     })
-}
-
-/// A worker that panicked is reported by its scope; the value is whole all the same.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

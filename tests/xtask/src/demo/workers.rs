@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use indicatif::ProgressBar;
+use parking_lot::Mutex;
 
 use super::fleet::{Fleet, Task};
 use crate::error::{Error, Result};
@@ -46,11 +46,7 @@ pub fn perform(
             fleet.abandon();
         }
     });
-    let wrong = shared
-        .wrong
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .take();
+    let wrong = shared.wrong.lock().take();
     interrupt.check()?;
     wrong.map_or(Ok(()), Err)
 }
@@ -79,11 +75,7 @@ fn oversee(
 
 fn work(fleet: &Fleet, shared: &Shared, bar: &ProgressBar) {
     while !shared.stop.load(Ordering::Relaxed) {
-        let next = shared
-            .open
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .pop_front();
+        let next = shared.open.lock().pop_front();
         let Some(task) = next else { return };
         match fleet.perform(&task) {
             Ok(()) => {
@@ -101,9 +93,6 @@ impl Shared {
     /// The first error counts; what follows it mostly follows from it.
     fn fail(&self, error: Error) {
         self.stop.store(true, Ordering::Relaxed);
-        self.wrong
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert(error);
+        self.wrong.lock().get_or_insert(error);
     }
 }

@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, PipeReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::built::Program;
 use super::stage::{Cost, Stage};
@@ -56,12 +57,12 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
     let waiting = Mutex::new(shared);
     let ran = Mutex::new(Vec::new());
     // In a function of its own: else the lock would be held while the program runs.
-    let next = || lock(&waiting).pop();
+    let next = || waiting.lock().pop();
     let run_program = |program: &Program| -> Result<()> {
         let mut command = program.command(&built, threads);
         command.envs(variables.iter().copied());
         let item = Ran::of(&program.name, command)?;
-        let mut ran = lock(&ran);
+        let mut ran = ran.lock();
         item.show(&format!("--- {} of {}:", ran.len() + 1, programs.len()))?;
         ran.push(item);
         Ok(())
@@ -109,12 +110,6 @@ fn sum(name: Name, ran: &[Ran], clock: Duration) -> Stage {
         tally: Some(tally),
         programs: ran.iter().map(|ran| ran.cost.clone()).collect(),
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    shared
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 impl Program {

@@ -1,10 +1,10 @@
 //! Brings about the schedule's faults, and ends them.
 
 use std::fs;
-use std::sync::{PoisonError, RwLock};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::RwLock;
 use serde_json::json;
 
 use super::DataPath;
@@ -108,7 +108,7 @@ impl<'a> Faults<'a> {
     }
 
     fn roll_out(&self, change: impl FnOnce(&mut Release)) -> Result<()> {
-        let mut release = self.release.write().unwrap_or_else(PoisonError::into_inner);
+        let mut release = self.release.write();
         change(&mut release);
         self.cluster.helm(*release)?;
         drop(release);
