@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::processes::{Sample, Watched};
 use crate::report::timeline::{AddressStates, Monitor};
-use crate::report::{ADD, ADD_STATIC, DEL, Report, Round};
+use crate::report::{ADD, ADD_STATIC, DEL, Report, Round, System};
 use crate::scenario::{Churn, Scenario};
 use crate::{Error, interrupt};
 pub(crate) use berth::{BerthDriver, address_states};
@@ -79,7 +79,7 @@ pub(crate) struct Pod {
 pub(crate) async fn play(
     churn: &Churn,
     driver: Rc<impl Driver>,
-    system: &str,
+    system: System,
     watched: &[Watched],
 ) -> Result<Report, Error> {
     let mut notes = churn.warnings();

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::cluster::{confirm, names};
 use crate::interrupt::{self, cancellable};
-use crate::report::Report;
+use crate::report::{Report, System};
 use crate::scenario::Churn;
 use crate::{Error, churn};
 use api::Api;
@@ -122,7 +122,7 @@ async fn play(
     let mut report = tokio::select! {
         biased;
         error = driver.follow() => return Err(error),
-        report = churn::play(&plan.churn, Rc::clone(&driver), "kubernetes", &[]) => report?,
+        report = churn::play(&plan.churn, Rc::clone(&driver), System::Kubernetes, &[]) => report?,
     };
     report.target = Some(api.cluster.clone());
     report.version = api::string(&version["gitVersion"]).to_owned();

@@ -12,6 +12,7 @@ pub mod timeline;
 mod trial;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
@@ -22,8 +23,8 @@ use crate::scenario::Scenario;
 pub use correctness::Correctness;
 pub use elections::Election;
 pub use forecast::{Forecast, SubnetForecast};
-pub use limit::Limit;
 pub(crate) use limit::used_percent;
+pub use limit::{Limit, LimitKind};
 pub use regression::Tolerance;
 pub use thresholds::Verdict;
 use timeline::Recording;
@@ -41,11 +42,26 @@ pub const TRANSACTION: &str = "txn";
 /// The failure cause of a pod that fits on no node.
 pub(crate) const NO_ROOM: &str = "no node has room";
 
+/// The system under test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum System {
+    Berth,
+    /// Only Berth's own benchmark tests etcd.
+    Etcd,
+    Kubernetes,
+}
+
+impl fmt::Display for System {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
 /// The complete results of one run.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Report {
-    /// The system under test: "berth", "etcd" or "kubernetes".
-    pub system: String,
+    pub system: System,
     /// The version that the system under test reports.
     pub version: String,
     /// The number of Berth servers or etcd members.
@@ -119,7 +135,7 @@ impl Report {
     /// Builds a report from the measurements, and checks them against the scenario's thresholds.
     /// The caller fills in the details of the tested system.
     pub(crate) fn new(
-        system: &str,
+        system: System,
         scenario: Scenario,
         rounds: Vec<Round>,
         recording: Recording,
@@ -128,7 +144,7 @@ impl Report {
         let seconds = timeline.last().map_or(0.0, |point| point.at_seconds);
         let started_at = SystemTime::now() - Duration::from_secs_f64(seconds);
         let mut report = Self {
-            system: system.to_owned(),
+            system,
             version: String::new(),
             replicas: 0,
             request: String::new(),
@@ -263,7 +279,7 @@ impl Report {
 
     /// Returns a line that describes the tested system and the kind of request.
     pub(crate) fn heading(&self) -> String {
-        if self.system == "kubernetes" {
+        if self.system == System::Kubernetes {
             return format!("{} {}, {}", self.system, self.version, self.request);
         }
         format!(

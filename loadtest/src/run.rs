@@ -16,7 +16,7 @@ use crate::churn::{self, BerthDriver, address_states};
 use crate::cluster::block_on;
 use crate::interrupt::{cancellable, with_grace};
 use crate::processes::Watched;
-use crate::report::{ADD, Correctness, Report, Round, elections};
+use crate::report::{ADD, Correctness, Report, Round, System, elections};
 use crate::scenario::{Allocate, Churn, Scenario, replay};
 use crate::setup::{self, Keep, Prepared, Requirements};
 use crate::target::BerthAdd;
@@ -137,7 +137,7 @@ async fn allocate(
         request: ADD.to_owned(),
         payload_bytes: target.payload_bytes(),
         elections,
-        ..timed.report("berth", scenario, rounds?)
+        ..timed.report(System::Berth, scenario, rounds?)
     };
     Ok(add_audit(report, cluster, &prepared, &target.into_book()).await)
 }
@@ -173,7 +173,7 @@ async fn run_churn(
     let prepared = cancellable(setup::prepare_in_zones(cluster, wanted, story.zones())).await??;
     let servers = election_clients(cluster, &prepared)?;
     let driver = Rc::new(cancellable(BerthDriver::connect(prepared)).await??);
-    let load = churn::play(story, Rc::clone(&driver), "berth", watched);
+    let load = churn::play(story, Rc::clone(&driver), System::Berth, watched);
     let (report, elections) = elections::watch(&servers, driver.prepared.term, load).await;
     let mut report = Report {
         elections,

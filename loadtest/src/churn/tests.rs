@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tokio::time::sleep;
 
 use super::*;
+use crate::report::LimitKind;
 use crate::search::search;
 
 #[derive(Default)]
@@ -86,7 +87,7 @@ fn played(scenario: Scenario, start_ms: u64, addresses: Option<usize>) -> (Repor
         .start_paused(true)
         .build()
         .unwrap();
-    let report = runtime.block_on(play(&churn, Rc::clone(&driver), "berth", &[]));
+    let report = runtime.block_on(play(&churn, Rc::clone(&driver), System::Berth, &[]));
     (report.unwrap(), driver)
 }
 
@@ -245,7 +246,7 @@ fn a_rolling_update_needs_its_surge() {
     let (report, driver) = played(scenario(update), 10, Some(24));
     assert_eq!((report.passed, driver.running.borrow().len()), (false, 20));
     assert!(!report.table().contains("correct"));
-    assert_eq!(report.limit.unwrap().kind, "addresses");
+    assert_eq!(report.limit.unwrap().kind, LimitKind::Addresses);
     let tolerant = scenario(&format!("{update}\nthresholds.failed_percent = 20"));
     assert!(played(tolerant, 10, Some(24)).0.passed);
     let (slow, _) = played(scenario(update), 5_000, None);
@@ -284,7 +285,7 @@ fn a_drain_needs_room() {
         .0
     };
     assert!(drained(30).passed);
-    assert_eq!(drained(31).limit.unwrap().kind, "node room");
+    assert_eq!(drained(31).limit.unwrap().kind, LimitKind::NodeRoom);
 }
 
 /// Promise: a search ends within a tenth below the real limit, from above and from below, and says
@@ -306,7 +307,7 @@ fn a_search_finds_the_limit() {
             "{}",
             report.table()
         );
-        assert_eq!(report.limit.unwrap().kind, "addresses");
+        assert_eq!(report.limit.unwrap().kind, LimitKind::Addresses);
     }
     assert!(!searched(0, 2).passed);
     assert!(searched(330, 2).table().contains("raise --trials"));
@@ -332,7 +333,7 @@ fn skipped_pods_miss_a_threshold() {
     let slow = |workloads: &str| played(scenario(workloads), 5_000, None).0;
     let update = "deployment = [{ replicas = 20, rolling_update = { surge = 5 } }]";
     assert_eq!(slow(update).result(), "FAILED: missed skipped_percent");
-    assert_eq!(slow(update).limit.unwrap().kind, "time");
+    assert_eq!(slow(update).limit.unwrap().kind, LimitKind::Time);
     assert!(slow(&format!("{update}\nthresholds.skipped_percent = 50")).passed);
     assert!(!slow(&format!("{update}\nthresholds.skipped_percent = 49")).passed);
     assert!(slow(&update.replace("20", "15")).passed);

@@ -75,7 +75,12 @@ pub(super) fn search(report: &Report) -> Option<Html> {
         [
             text(format!("{} times the scenario", trial.factor)),
             PerSecond.show(trial.pods_per_second),
-            text(trial.limit.as_ref().map_or("–", |limit| &limit.kind)),
+            text(
+                trial
+                    .limit
+                    .as_ref()
+                    .map_or("–".to_owned(), |limit| limit.kind.to_string()),
+            ),
             badge(trial.passed),
         ]
     });

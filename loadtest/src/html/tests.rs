@@ -20,7 +20,7 @@ fn document(word: &str, p99_ms: u64) -> Value {
         "system": "berth", "version": word, "replicas": 1, "request": word, "payload_bytes": 1, "scenario": scenario,
         "rounds": [{"mode": word, "seconds": 3, "per_second": 7, "latency": {"ADD": took(20)}, "failed": {word: 10}, "cost": []}],
         "thresholds": [{"name": "add_p99_ms", "limit": 50, "measured": p99_ms, "met": p99_ms <= 50}],
-        "limit": {"kind": word, "text": word}, "notes": [word],
+        "limit": {"kind": "servers", "text": word}, "notes": [word],
         "timeline": [point(1, 10), point(2, 0), point(3, 10)],
     })
 }

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -19,6 +20,12 @@ pub(super) enum State {
     /// The pod has failed, with the reason that the kubelet gave.
     Failed(String),
     Gone,
+}
+
+/// The only phase of a pod that the tracker distinguishes.
+#[derive(Deserialize)]
+enum Phase {
+    Failed,
 }
 
 #[derive(Default)]
@@ -52,7 +59,7 @@ impl Tracker {
         let status = &pod["status"];
         let state = if is_deleted {
             State::Gone
-        } else if status["phase"] == "Failed" {
+        } else if matches!(Phase::deserialize(&status["phase"]), Ok(Phase::Failed)) {
             State::Failed(
                 status["reason"]
                     .as_str()

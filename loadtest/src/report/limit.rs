@@ -9,18 +9,39 @@ use super::thresholds::{
     FAILED_PERCENT, FORECAST_NODE_USED_PERCENT, FORECAST_USED_PERCENT, HAND_OVER_P99_MS,
     SKIPPED_PERCENT, SUBNET_USED_PERCENT,
 };
-use super::{NO_ROOM, Point, Report};
+use super::{NO_ROOM, Point, Report, System};
 use crate::scenario::FULL_PERCENT;
 
 /// The resource that caused a run to miss a threshold.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Limit {
-    /// The kind of limit: "addresses", "cooling", "node room", "hand-over", "time", "servers",
-    /// "cluster" or "tester".
-    pub kind: String,
+    pub kind: LimitKind,
     /// A description of the evidence, and advice on what to change.
     pub text: String,
 }
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LimitKind {
+    Addresses,
+    Cooling,
+    #[serde(rename = "node room")]
+    NodeRoom,
+    HandOver,
+    Time,
+    Servers,
+    Cluster,
+    Tester,
+}
+
+impl fmt::Display for LimitKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+/// A kind of limit, and what the user can change about it.
+type Advice = (LimitKind, &'static str);
 
 /// The number of addresses in each state, for one subnet at one moment.
 pub(super) struct Usage<'a> {
@@ -29,21 +50,21 @@ pub(super) struct Usage<'a> {
     states: &'a BTreeMap<String, u64>,
 }
 
-const ADDRESSES: (&str, &str) = ("addresses", "use larger subnets");
-const COOLING: (&str, &str) = (
-    "cooling",
+const ADDRESSES: Advice = (LimitKind::Addresses, "use larger subnets");
+const COOLING: Advice = (
+    LimitKind::Cooling,
     "released addresses were still cooling, so shorten cooling_ms or use larger subnets",
 );
-const NODE_ROOM: (&str, &str) = (
-    "node room",
+const NODE_ROOM: Advice = (
+    LimitKind::NodeRoom,
     "use more nodes, or nodes with more ENIs or addresses per ENI",
 );
-const HAND_OVER: (&str, &str) = (
-    "hand-over",
+const HAND_OVER: Advice = (
+    LimitKind::HandOver,
     "a static address waits until its last pod is gone, which takes 2 s without a node agent",
 );
-const TIME: (&str, &str) = (
-    "time",
+const TIME: Advice = (
+    LimitKind::Time,
     "updates and moves still waited for earlier ones at the end, so run longer, raise surge, lower moves_per_second or --speed, or raise thresholds.skipped_percent",
 );
 
@@ -67,12 +88,12 @@ pub(super) fn find(report: &Report) -> Option<Limit> {
         ),
     };
     Some(Limit {
-        kind: kind.to_owned(),
+        kind,
         text: format!("{evidence}; {advice}"),
     })
 }
 
-fn limit_for_cause(report: &Report, cause: &str) -> (&'static str, &'static str) {
+fn limit_for_cause(report: &Report, cause: &str) -> Advice {
     match cause.split_once(": ").map_or(cause, |(_, cause)| cause) {
         "REFUSAL_CODE_EXHAUSTED" => ADDRESSES,
         "REFUSAL_CODE_COOLING" => limit_for_full_subnet(report),
@@ -83,7 +104,7 @@ fn limit_for_cause(report: &Report, cause: &str) -> (&'static str, &'static str)
     }
 }
 
-fn limit_for_threshold(report: &Report, threshold: &str) -> (&'static str, &'static str) {
+fn limit_for_threshold(report: &Report, threshold: &str) -> Advice {
     if threshold == FORECAST_NODE_USED_PERCENT {
         return NODE_ROOM;
     }
@@ -93,8 +114,8 @@ fn limit_for_threshold(report: &Report, threshold: &str) -> (&'static str, &'sta
         return limit_for_full_subnet(report);
     }
     match slowest_part(report) {
-        (kind, _) if kind == "servers" && threshold == HAND_OVER_P99_MS => HAND_OVER,
-        (kind, _) if kind != "tester" && threshold == SKIPPED_PERCENT => TIME,
+        (kind, _) if kind == LimitKind::Servers && threshold == HAND_OVER_P99_MS => HAND_OVER,
+        (kind, _) if kind != LimitKind::Tester && threshold == SKIPPED_PERCENT => TIME,
         part => part,
     }
 }
@@ -108,7 +129,7 @@ fn was_subnet_nearly_full(report: &Report) -> bool {
 /// Decides what to blame for a full subnet: its size, or the cooling period during which released
 /// addresses cannot be reused. If running pods alone fill the subnet, the size is to blame, because
 /// a shorter cooling period would not help.
-fn limit_for_full_subnet(report: &Report) -> (&'static str, &'static str) {
+fn limit_for_full_subnet(report: &Report) -> Advice {
     let allowed = report
         .scenario
         .thresholds()
@@ -127,24 +148,24 @@ fn limit_for_full_subnet(report: &Report) -> (&'static str, &'static str) {
     }
 }
 
-fn slowest_part(report: &Report) -> (&'static str, &'static str) {
+fn slowest_part(report: &Report) -> Advice {
     if report
         .tester
         .as_ref()
         .is_some_and(|tester| tester.is_bottleneck)
     {
         (
-            "tester",
+            LimitKind::Tester,
             "the load tester fell behind, so run it on an idle or faster machine",
         )
-    } else if report.system == "kubernetes" {
+    } else if report.system == System::Kubernetes {
         (
-            "cluster",
+            LimitKind::Cluster,
             "look at the notes, and at the logs of the kubelets and the network plugin",
         )
     } else {
         (
-            "servers",
+            LimitKind::Servers,
             "look at the servers' logs, processor use and disk latency",
         )
     }

@@ -47,7 +47,7 @@ fn report(
         timeline: points,
         tester,
     };
-    Report::new("berth", scenario, vec![round], recording)
+    Report::new(System::Berth, scenario, vec![round], recording)
 }
 
 const ROOMY: (u64, u64) = (40, 10);
@@ -83,6 +83,7 @@ fn the_limit_is_named() {
             .limit
             .unwrap()
             .kind
+            .to_string()
     };
     assert_eq!(
         kind(Some("REFUSAL_CODE_COOLING"), (40, 60), IDLE),

@@ -13,7 +13,7 @@ use crate::interrupt::is_interrupted;
 use crate::load::{self, Length, RoundResult};
 use crate::processes::{Sample, Watched};
 use crate::report::timeline::Monitor;
-use crate::report::{Report, Round};
+use crate::report::{Report, Round, System};
 use crate::scenario::{Allocate, Scenario};
 use crate::target::Target;
 
@@ -127,7 +127,7 @@ impl<T> Timed<T> {
         }
     }
 
-    pub fn report(&self, system: &str, scenario: &Allocate, rounds: Vec<Round>) -> Report {
+    pub fn report(&self, system: System, scenario: &Allocate, rounds: Vec<Round>) -> Report {
         let mut report = Report::new(
             system,
             Scenario::Allocate(scenario.clone()),

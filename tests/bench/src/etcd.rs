@@ -10,7 +10,7 @@ use berth_conventions::output::note;
 use berth_loadtest::cluster::block_on;
 use berth_loadtest::interrupt::cancellable;
 use berth_loadtest::report::timeline::AddressStates;
-use berth_loadtest::report::{Report, Round, TRANSACTION, elections};
+use berth_loadtest::report::{Report, Round, System, TRANSACTION, elections};
 use berth_loadtest::run::rounds::{Timed, rounds};
 use berth_loadtest::scenario::Allocate;
 use berth_loadtest::{Error, Watched};
@@ -43,7 +43,7 @@ async fn transact(
         });
     let (rounds, elections) =
         elections::watch(std::slice::from_ref(&target), target.term(), load).await;
-    let mut report = timed.report("etcd", scenario, rounds?);
+    let mut report = timed.report(System::Etcd, scenario, rounds?);
     report
         .notes
         .push("nodes, cidrs, warm_target and pod_facts do not apply to etcd".to_owned());

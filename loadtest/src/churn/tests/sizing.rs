@@ -170,8 +170,8 @@ fn a_load_that_cannot_last_fails() {
     let mut run = churn("arrivals_per_second = 10\nstay_seconds_mean = 600");
     run.seconds = 1;
     for (cidr, limit) in [
-        ("10.0.0.0/20,fd00::/64", Some("addresses")),
-        ("10.0.0.0/19,fd00::/116", Some("addresses")),
+        ("10.0.0.0/20,fd00::/64", Some(LimitKind::Addresses)),
+        ("10.0.0.0/19,fd00::/116", Some(LimitKind::Addresses)),
         ("10.0.0.0/19,fd00::/115", None),
     ] {
         run.cidrs = vec![cidr.to_owned()];
@@ -182,11 +182,11 @@ fn a_load_that_cannot_last_fails() {
             "{text}"
         );
         assert_eq!(report.passed, limit.is_none());
-        assert_eq!(report.limit.map(|limit| limit.kind).as_deref(), limit);
+        assert_eq!(report.limit.map(|limit| limit.kind), limit);
     }
     run.enis_per_node = 2;
     run.addresses_per_eni = 100;
-    assert_eq!(judged(run).limit.unwrap().kind, "node room");
+    assert_eq!(judged(run).limit.unwrap().kind, LimitKind::NodeRoom);
 }
 
 /// Promise: a search with short trials begins with standing pods, and finds the rate that a subnet

@@ -3,6 +3,7 @@
 
 use std::io::{BufRead, BufReader, Cursor, Read};
 
+use berth_proto::v1::HoldingKind;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -21,12 +22,36 @@ const HEAD_BYTES: u64 = 64 << 10;
 /// an address when the exported period began.
 pub(super) const STANDING: u64 = 0;
 
+/// What a row is about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RowKind {
+    Address,
+    /// A pod that already had its address when the exported period began.
+    Holding,
+    Node,
+    VSwitch,
+    #[default]
+    Other,
+}
+
+impl RowKind {
+    fn parse(text: &str) -> Self {
+        match text {
+            "address" => Self::Address,
+            "holding" => Self::Holding,
+            "node" => Self::Node,
+            "vswitch" => Self::VSwitch,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// One change to the ledger, as read from an exported history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Row {
     pub(super) revision: u64,
     pub(super) time_ms: u64,
-    pub(super) kind: String,
+    pub(super) kind: RowKind,
     pub(super) key: String,
     pub(super) before: String,
     pub(super) after: String,
@@ -313,7 +338,7 @@ impl Row {
     fn with_change(&self, change: &str) -> Option<Self> {
         let (row, became) = change.split_once(": ")?;
         let (kind, key) = row.rsplit_once(' ')?;
-        if kind == "holding" {
+        if RowKind::parse(kind) == RowKind::Holding {
             return self
                 .with([kind, key, "", became.split(", ").next()?])
                 .if_needed();
@@ -334,7 +359,7 @@ impl Row {
             }
         });
         Self {
-            kind,
+            kind: RowKind::parse(&kind),
             key,
             before,
             after,
@@ -343,11 +368,12 @@ impl Row {
     }
 
     fn if_needed(self) -> Option<Self> {
-        let is_needed = match self.kind.as_str() {
-            "address" | "holding" => {
+        let is_needed = match self.kind {
+            RowKind::Address | RowKind::Holding => {
                 self.before.starts_with("bound ") || self.after.starts_with("bound ")
             }
-            kind => kind == "vswitch" || kind == "node" || self.revision == 1,
+            RowKind::Node | RowKind::VSwitch => true,
+            RowKind::Other => self.revision == 1,
         };
         is_needed.then_some(self)
     }
@@ -366,7 +392,8 @@ impl Holding {
             ..Row::default()
         };
         let state = format!("bound {namespace}/{pod} on {node}");
-        (self.kind == "pod").then(|| start.with(["holding", &self.address, "", &state]))
+        (HoldingKind::from(self.kind.as_str()) == HoldingKind::Pod)
+            .then(|| start.with(["holding", &self.address, "", &state]))
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::export::{Row, STANDING};
+use super::export::{Row, RowKind, STANDING};
 
 /// The pods, nodes and settings that an exported history shows.
 #[derive(Debug, Default, PartialEq)]
@@ -158,7 +158,7 @@ fn holders(row: &Row) -> impl Iterator<Item = (&str, &str)> {
 /// Returns the rows about addresses, each with its subnet if that is known. A dual-stack pod is
 /// counted only once, by its IPv4 address.
 fn address_changes(rows: &[Row]) -> Result<Vec<(Option<IpNet>, &Row)>, String> {
-    let vswitches = rows.iter().rev().filter(|row| row.kind == "vswitch");
+    let vswitches = rows.iter().rev().filter(|row| row.kind == RowKind::VSwitch);
     let words = vswitches
         .flat_map(|row| [&row.after, &row.before])
         .filter_map(|side| side.split(',').next())
@@ -167,7 +167,7 @@ fn address_changes(rows: &[Row]) -> Result<Vec<(Option<IpNet>, &Row)>, String> {
     newest_first.dedup();
     let addresses = || {
         rows.iter()
-            .filter(|row| matches!(row.kind.as_str(), "address" | "holding"))
+            .filter(|row| matches!(row.kind, RowKind::Address | RowKind::Holding))
     };
     let with_ipv4: HashSet<_> = addresses()
         .filter(|row| !row.key.contains(':'))
@@ -240,7 +240,7 @@ fn cooling_ms(changes: &[(Option<IpNet>, &Row)]) -> u64 {
 fn warm_target(rows: &[Row]) -> u32 {
     let targets = rows
         .iter()
-        .filter(|row| row.kind == "node")
+        .filter(|row| row.kind == RowKind::Node)
         .filter_map(|row| {
             let target = row
                 .after

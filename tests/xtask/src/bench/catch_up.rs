@@ -37,10 +37,18 @@ struct Members {
     members: Vec<Member>,
 }
 
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "lowercase")]
+enum Role {
+    Voter,
+    #[serde(other)]
+    Other,
+}
+
 #[derive(Deserialize)]
 struct Member {
     name: String,
-    role: String,
+    role: Role,
     matched_index: Option<u64>,
     history_revision: Option<u64>,
 }
@@ -126,7 +134,7 @@ fn join_under_load(bench: &Bench<'_>, servers: &mut Servers, all: &[Server]) -> 
     new.configure(&mut command)
         .args(["--log-filter", "warn", "--join", &all[0].peer_endpoint()]);
     servers.start(&new.name, new.endpoint(), &mut command)?;
-    let is_voter = |member: &Member| member.name == new.name && member.role == "voter";
+    let is_voter = |member: &Member| member.name == new.name && member.role == Role::Voter;
     let ended = bench.interrupt.wait_for("the new member", LIMIT, || {
         std::thread::sleep(10 * LOOK_EVERY);
         let now = members(bench, &endpoint).ok()?;
@@ -179,7 +187,7 @@ fn caught_up(bench: &Bench<'_>, endpoint: &str, name: &str, begun: Instant) -> R
         if member.matched_index? >= wanted {
             ledger_seconds.get_or_insert(seconds);
         }
-        (member.role == "voter" && member.history_revision.is_some()).then_some(seconds)
+        (member.role == Role::Voter && member.history_revision.is_some()).then_some(seconds)
     })?;
     Ok([
         Row::single(
