@@ -3,6 +3,8 @@
 //!
 //! Knows nothing of gRPC, sled or real time: it stands where the door would stand, above the gate. Read `OVERVIEW.md`.
 
+#![cfg(feature = "planted")]
+
 pub mod plan;
 
 pub mod run;

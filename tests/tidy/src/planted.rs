@@ -11,13 +11,14 @@ const FEATURES: [&str; 2] = ["planted", "testkit"];
 const DOOR: &str = "services/server/replica/src/planted.rs";
 /// How it does.
 const REFUSAL: &str = "#[cfg(all(feature = \"planted\", not(debug_assertions)))]\ncompile_error!(";
-/// Members under this folder test: they may ask for what is planted.
-const TESTS: &str = "tests/";
 /// What builds or packs a release.
 const RELEASES: &str = "deploy/";
 
-/// No default and no shipped member's dependency has such a feature, the server's refuses a release, and nothing that makes
-/// a release names one.
+/// Checks that only dev-dependencies ask for such a feature, that the server refuses to compile it
+/// for a release, and that no file under `deploy/` names one.
+///
+/// The rule covers the crates under `tests/` too, because `cargo build --workspace` gives a feature
+/// that one crate asks for to all programs.
 pub fn never_shipped(tree: &Tree) -> Vec<String> {
     let members = match manifest::members(tree) {
         Ok(members) => members,
@@ -33,10 +34,9 @@ pub fn never_shipped(tree: &Tree) -> Vec<String> {
         if defaults(&manifest).any(is_planted) {
             findings.push(format!("{path}: a default feature takes safeguards out"));
         }
-        let ships = !member.folder.starts_with(TESTS);
-        if ships && asked(&manifest).any(|feature| is_planted(&feature)) {
+        if asked(&manifest).any(|feature| is_planted(&feature)) {
             findings.push(format!(
-                "{path}: a dependency is built without its safeguards"
+                "{path}: a dependency is built without its safeguards; ask for the feature in [dev-dependencies]"
             ));
         }
     }
@@ -96,7 +96,7 @@ mod tests {
     const ROOT: &str = "[workspace]\nmembers = [\"services/server\", \"tests/kit\"]";
     const GOOD: &str = "[package]\nname = \"berthd\"\n[features]\nplanted = [\"berth-raft/testkit\"]\n\
                         [dependencies]\nberth-raft.workspace = true";
-    const KIT: &str = "[package]\nname = \"kit\"\n[dependencies]\nberth-raft = { workspace = true, features = [\"testkit\"] }";
+    const KIT: &str = "[package]\nname = \"kit\"\n[dev-dependencies]\nberth-raft = { workspace = true, features = [\"testkit\"] }";
     const DOOR: &str =
         "#[cfg(all(feature = \"planted\", not(debug_assertions)))]\ncompile_error!(\"no\");\n";
 
@@ -109,6 +109,17 @@ mod tests {
             ("deploy/image/Dockerfile", image),
         ]);
         never_shipped(&tree).len()
+    }
+
+    /// Promise (negative control): a test crate's ordinary dependency may not ask for the feature.
+    #[test]
+    fn a_plant_for_the_whole_workspace_is_found() {
+        let tree = Tree::made_up([
+            ("Cargo.toml", ROOT),
+            ("services/server/Cargo.toml", GOOD),
+            ("tests/kit/Cargo.toml", &KIT.replace("dev-", "")),
+        ]);
+        assert_eq!(never_shipped(&tree).len(), 1);
     }
 
     /// Promise (negative control): a default, a dependency's feature, a release's build and a missing refusal are found;

@@ -36,3 +36,19 @@ fn one_crate_gets_the_features_of_all() {
             .any(|line| !line.is_empty() && !whole.contains(line))
     );
 }
+
+/// Promise: `cargo build --workspace` plants no defects, so it also works with `--release`. A build
+/// of tests does plant them (the control).
+#[test]
+fn only_tests_get_planted_defects() {
+    let planted = |selection| {
+        let mut libraries = libraries(selection);
+        libraries.retain(|line| {
+            let mut features = line.rsplit('|').take(1).flat_map(|list| list.split(','));
+            features.any(|feature| ["planted", "testkit"].contains(&feature))
+        });
+        libraries
+    };
+    assert_eq!(planted(&["--workspace", "--edges=no-dev"]), BTreeSet::new());
+    assert!(!planted(&["--workspace"]).is_empty());
+}
