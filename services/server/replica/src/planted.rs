@@ -5,7 +5,10 @@
 //! enables those listed in the `BERTH_PLANTED` environment variable.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
-compile_error!("the feature `planted` takes safeguards out: it must never be in a release build");
+compile_error!(
+    "the feature `planted` takes safeguards out, and every build of tests has it; \
+     build tests without --release, and releases without tests or --all-features"
+);
 
 /// A deliberate bug that a test can enable in the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
