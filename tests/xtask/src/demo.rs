@@ -48,11 +48,9 @@ enum Verb {
 }
 
 const PROGRAMS: [&str; 3] = ["berthd", build::PLUGIN, "berthctl"];
-/// The demo builds the load tester too, so that the README's examples need no second build.
-const README_PROGRAMS: [&str; 4] = ["berthd", build::PLUGIN, "berthctl", "berth-loadtest"];
 
 const PLAN: &str = "\
-The demo builds berthd, berth-cni, berthctl and berth-loadtest, and then, without root and on loopback only,
+The demo builds berthd, berth-cni and berthctl, and then, without root and on loopback only,
   1. starts three berthd replicas with their data in a temporary directory;
   2. makes three vSwitches in three zones, and six nodes;
   3. drives pods through the berth-cni program as a container runtime would: a Deployment scaled up and down,
@@ -78,7 +76,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     }
     println!("{PLAN}");
     let begun = Instant::now();
-    let programs = build::programs(&README_PROGRAMS, arguments.release, &interrupt)?;
+    let programs = build::programs(&PROGRAMS, arguments.release, &interrupt)?;
     println!("built in {}", report::seconds(begun.elapsed()));
 
     let scratch = scratch::Scratch::create()?;

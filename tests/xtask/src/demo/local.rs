@@ -8,7 +8,7 @@ use berth_testkit_core::process::Log;
 
 use super::control::Control;
 use super::scratch::Scratch;
-use super::{README_PROGRAMS, standing};
+use super::{PROGRAMS, standing};
 use crate::build;
 use crate::child::Group;
 use crate::error::{Error, Result};
@@ -23,7 +23,9 @@ const SETUP: [&str; 2] = [
 /// Leaves the server running. Only shell commands go to stdout, because the user's shell evaluates it.
 pub fn serve(release: bool, interrupt: &Interrupt) -> Result<bool> {
     standing::check_can_keep()?;
-    let programs = build::programs(&README_PROGRAMS, release, interrupt)?;
+    // The README's examples include a load test.
+    let names = [&PROGRAMS[..], &["berth-loadtest"]].concat();
+    let programs = build::programs(&names, release, interrupt)?;
     let scratch = Scratch::create()?;
     let mut command = Command::new(&programs.berthd);
     ignore_inherited_options(&mut command)
