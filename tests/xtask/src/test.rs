@@ -44,8 +44,9 @@ pub struct Arguments {
     /// Only this stage, after the build; may be given more than once
     #[arg(long, value_name = "STAGE")]
     only: Vec<Name>,
-    /// Writes the slow programs' times to tests/xtask/times.txt, so that later runs start the slowest first
-    #[arg(long, conflicts_with_all = ["scope", "filter"])]
+    /// Writes the slow programs' times to tests/xtask/times, so that later runs start the slowest first. Needs
+    /// --portable or --remaining
+    #[arg(long, requires = "scope", conflicts_with_all = ["long", "only", "filter"])]
     keep_times: bool,
 }
 
@@ -90,7 +91,7 @@ pub enum Name {
     Allowlist,
     /// With --long: the same guide's address for many pods, whose announcer loses power
     Egress,
-    /// With --long: an upgrade from 0.8.0 under the open connections of an egress claim; builds that release from git's history
+    /// With --long: an upgrade from 0.9.0 under the open connections of an egress claim; builds that release from git's history
     Upgrade,
     /// With --long: a release is pushed to a registry, and real kubelets install it from there
     Release,
@@ -178,6 +179,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         }
     }
     let mut selected = scope::select(programs.clone(), arguments.scope(), &arguments.filter)?;
+    times::sort_longest_last(&mut selected, arguments.scope())?;
     let mut left_out = 0;
     if !arguments.long && arguments.filter.is_empty() {
         let list = LongOnly::read()?;
@@ -348,7 +350,7 @@ fn paths_with_v2(programs: &[Program]) -> Result<Stage> {
 fn sum_up(stages: &Stages, arguments: &Arguments, left_out: usize) -> Result<()> {
     println!("\n{}", stages.table());
     if arguments.keep_times {
-        times::keep(&stages.programs())?;
+        times::keep(&stages.programs(), arguments.scope())?;
     }
     if arguments.portable {
         println!("{}", scope::LEFT_OUT);

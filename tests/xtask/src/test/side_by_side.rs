@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::built::Program;
 use super::stage::{Cost, Stage};
 use super::tally::Tally;
-use super::{Name, cannot_run, processor, times};
+use super::{Name, cannot_run, processor};
 use crate::error::{Error, Result};
 use crate::workspace;
 
@@ -28,9 +28,9 @@ const DETERMINISTIC: [&str; 3] = ["services/domain", "services/policy", "tests/s
 /// These programs run one test at a time, so they get a higher priority than the many tests beside
 /// them.
 const PRIORITIZED: [&str; 2] = ["tests/integration faults", "tests/operator objects"];
-/// This program runs alone, after all others. It runs the README's load test, which needs a whole
-/// core to meet its latency thresholds.
-const ALONE: &str = "tests/xtask demo";
+/// A program with a test of this module runs alone, after all others. The module runs the README's
+/// load test, which needs a whole core to meet its latency thresholds.
+const ALONE: (&str, &str) = ("tests/xtask demo", "pages::");
 /// A program that runs longer is killed, so that its output shows which test hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
 
@@ -42,7 +42,7 @@ struct Ran {
     output: Vec<u8>,
 }
 
-/// Runs them all, whatever fails.
+/// Runs all programs, even if some fail. The last one in `programs` starts first.
 pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Result<Stage> {
     println!("\n=== {name}: {} programs, side by side", programs.len());
     let begun = Instant::now();
@@ -52,8 +52,8 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
     flushed.map_err(|error| Error::system("cannot flush the build to disk", &error))?;
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let threads = THREADS_PER_CORE * cores;
-    let mut shared = times::longest_last(programs)?;
-    shared.retain(|program| program.name != ALONE);
+    let (alone, shared): (Vec<_>, Vec<_>) =
+        programs.iter().partition(|program| program.runs_alone());
     let waiting = Mutex::new(shared);
     let ran = Mutex::new(Vec::new());
     // In a function of its own: else the lock would be held while the program runs.
@@ -68,7 +68,7 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
         Ok(())
     };
     thread::scope(|scope| {
-        let work = || std::iter::from_fn(next).try_for_each(|program| run_program(&program));
+        let work = || std::iter::from_fn(next).try_for_each(run_program);
         let workers: Vec<_> = (0..=cores).map(|_| scope.spawn(work)).collect();
         let ended = |worker: thread::ScopedJoinHandle<'_, Result<()>>| {
             let died = |_| Error::new("a thread that runs tests died");
@@ -76,10 +76,8 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
         };
         workers.into_iter().try_for_each(ended)
     })?;
-    if let Some(program) = programs.iter().find(|program| program.name == ALONE) {
-        run_program(program)?;
-    }
-    let ran = ran.into_inner().unwrap_or_default();
+    alone.into_iter().try_for_each(run_program)?;
+    let ran = ran.into_inner();
     Ok(sum(name, &ran, begun.elapsed()))
 }
 
@@ -113,6 +111,11 @@ fn sum(name: Name, ran: &[Ran], clock: Duration) -> Stage {
 }
 
 impl Program {
+    fn runs_alone(&self) -> bool {
+        let (name, module) = ALONE;
+        self.name == name && self.tests.iter().any(|test| test.starts_with(module))
+    }
+
     /// As cargo would run it, and with the programs that were built beside it.
     fn command(&self, programs: &Path, threads: usize) -> Command {
         let niceness = if PRIORITIZED.contains(&self.name.as_str()) {

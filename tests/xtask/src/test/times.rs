@@ -1,45 +1,55 @@
-//! The slow test programs' recorded times, by which the longest is started first.
+//! Orders the test programs by their recorded times, so that the longest starts first.
+//!
+//! `--portable` and `--remaining` each have their own record, because a program can be long in one
+//! and short in the other.
 
 use std::collections::BTreeMap;
 
 use super::built::Program;
+use super::scope::Scope;
 use super::stage::Cost;
 use crate::error::{Error, Result};
 use crate::workspace;
 
-/// Seconds by the clock, on two cores.
-const KEPT: &str = "tests/xtask/times.txt";
+/// The records hold seconds by the clock, on two cores.
+const PORTABLE: &str = "tests/xtask/times/portable.txt";
+const REMAINING: &str = "tests/xtask/times/remaining.txt";
+/// Shorter programs are not recorded, and start last.
 const SLOW_S: u64 = 10;
 
-/// Programs that did not run keep their times.
-pub fn keep(programs: &[&Cost]) -> Result<()> {
-    let mut times = read()?;
-    times.extend(
-        programs
-            .iter()
-            .map(|cost| (cost.name.clone(), cost.clock.as_secs())),
-    );
-    times.retain(|_, seconds| *seconds >= SLOW_S);
+fn files(scope: Scope) -> &'static [&'static str] {
+    match scope {
+        Scope::All => &[PORTABLE, REMAINING],
+        Scope::Portable => &[PORTABLE],
+        Scope::Remaining => &[REMAINING],
+    }
+}
+
+/// Replaces the record of this half of the tests.
+pub fn keep(programs: &[&Cost], scope: Scope) -> Result<()> {
+    let [file] = files(scope) else {
+        return Err(Error::new("add --portable or --remaining to --keep-times"));
+    };
+    let slow = programs
+        .iter()
+        .filter(|cost| cost.clock.as_secs() >= SLOW_S);
+    let times = BTreeMap::from_iter(slow.map(|cost| (&cost.name, cost.clock.as_secs())));
     let lines = times
         .iter()
         .map(|(name, seconds)| format!("{seconds:>4} {name}\n"));
-    std::fs::write(workspace::root()?.join(KEPT), lines.collect::<String>())
-        .map_err(|error| Error::system(format!("cannot write {KEPT}"), &error))
+    std::fs::write(workspace::root()?.join(file), lines.collect::<String>())
+        .map_err(|error| Error::system(format!("cannot write {file}"), &error))
 }
 
-pub fn longest_last(programs: &[Program]) -> Result<Vec<Program>> {
-    let times = read()?;
-    let mut programs = programs.to_vec();
+pub fn sort_longest_last(programs: &mut [Program], scope: Scope) -> Result<()> {
+    let mut times = BTreeMap::<String, u64>::new();
+    for file in files(scope) {
+        let text = std::fs::read_to_string(workspace::root()?.join(file))
+            .map_err(|error| Error::system(format!("cannot read {file}"), &error))?;
+        for (seconds, name) in text.lines().filter_map(|line| line.trim().split_once(' ')) {
+            *times.entry(name.to_owned()).or_default() += seconds.parse().unwrap_or(0);
+        }
+    }
     programs.sort_by_key(|program| times.get(&program.name));
-    Ok(programs)
-}
-
-fn read() -> Result<BTreeMap<String, u64>> {
-    let text = std::fs::read_to_string(workspace::root()?.join(KEPT))
-        .map_err(|error| Error::system(format!("cannot read {KEPT}"), &error))?;
-    let time = |line: &str| {
-        let (seconds, name) = line.trim().split_once(' ')?;
-        Some((name.to_owned(), seconds.parse().ok()?))
-    };
-    Ok(text.lines().filter_map(time).collect())
+    Ok(())
 }
