@@ -1,7 +1,7 @@
 //! What is below the servers: shipped replicas, their disks, the links between them, time, and what a seed or a script does to
 //! all of that. The consensus rules R1 to R9 are checked here, at every message, write, commit and election.
 
-mod checker;
+pub mod checker;
 mod disk;
 mod finish;
 mod lives;

@@ -19,4 +19,5 @@ pub mod promises;
 pub mod prose;
 pub mod readme;
 pub mod reference;
+pub mod unit_tests;
 pub mod words;

@@ -1,6 +1,7 @@
 //! Scripted schedules, each with the planted bug that it must find, and a few random ones.
 
 mod addresses;
+mod checker;
 mod cold;
 mod consensus;
 mod egress;

@@ -3,7 +3,7 @@
 use berth_tidy::tree::Tree;
 use berth_tidy::{
     arrows, circles, deploy, doors, heads, layout, lengths, links, planted, promises, prose,
-    readme, words,
+    readme, unit_tests, words,
 };
 
 fn holds(check: fn(&Tree) -> Vec<String>) {
@@ -25,6 +25,12 @@ fn holds(check: fn(&Tree) -> Vec<String>) {
 #[test]
 fn the_top_level_is_the_fixed_set() {
     holds(layout::top_level);
+}
+
+/// Promise: no unit test stands in a library whose unit tests are not built.
+#[test]
+fn all_unit_tests_are_built() {
+    holds(unit_tests::all_built);
 }
 
 /// Promise: no module hides in a mod.rs.
