@@ -1,8 +1,9 @@
 //! Runs this very program again under Debian's kernel, which has VLAN, ipvlan and VXLAN as modules. qemu emulates it, so it needs no KVM.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
+use berth_testkit::download;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::process::binary;
 use berth_testkit::shell::{run, try_run};
@@ -118,7 +119,8 @@ fn can_add(links: &[&str]) -> bool {
 pub fn run_again(arguments: &str) -> Option<String> {
     let programs = ["berthd", "berthctl", "berth-agent", "berth-cni"]
         .map(|name| binary(name).unwrap_or_else(|error| panic!("{error}")));
-    let mut command = Command::new("bash");
+    // The script downloads the kernel. The virtual machine has no network card.
+    let mut command = download::command("bash");
     command.args([
         "-c",
         include_str!("virtual_machine.sh"),

@@ -12,7 +12,7 @@ pub mod polling;
 pub mod process;
 pub mod shell;
 
-pub use berth_testkit_core::{berthd, is_long_run, random, repetitions, socket};
+pub use berth_testkit_core::{berthd, download, is_long_run, random, repetitions, socket};
 
 /// Whether this process runs in the tests' virtual machine, whose emulated processor is many times slower.
 pub fn is_emulated() -> bool {

@@ -140,7 +140,58 @@ pub fn duplicates(mut addresses: Vec<String>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::process::Command;
+
     use super::{Namespace, duplicates};
+
+    /// A crate whose test and whose program both change the network in which they run.
+    const CARELESS: [(&str, &str); 2] = [
+        (
+            "Cargo.toml",
+            "[package]\nname = 'careless'\nedition = '2024'\n[workspace]",
+        ),
+        (
+            "src/main.rs",
+            r#"
+            fn main() {
+                let script = "ip address add 203.0.113.7/32 dev lo";
+                let status = std::process::Command::new("sh").args(["-c", script]).status();
+                assert!(status.unwrap().success());
+            }
+            #[test]
+            fn test() { main() }
+            "#,
+        ),
+    ];
+
+    /// Promise: a test that cargo starts in this repository cannot change the machine's network. The
+    /// same code does change it under `cargo run`, which is not isolated (negative control). A
+    /// namespace plays the machine.
+    #[test]
+    #[ignore = "needs root"]
+    fn a_careless_test_leaves_the_machine_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join("src")).unwrap();
+        for (path, text) in CARELESS {
+            fs::write(folder.path().join(path), text).unwrap();
+        }
+        let machine = Namespace::new("machine");
+        let addresses_after = |subcommand| {
+            // Cargo takes its configuration from the current folder, not from the manifest's.
+            let mut cargo = Command::new(env!("CARGO"));
+            cargo
+                .current_dir(env!("CARGO_MANIFEST_DIR"))
+                .args([subcommand, "--offline", "--manifest-path"])
+                .arg(folder.path().join("Cargo.toml"))
+                .env("CARGO_TARGET_DIR", folder.path().join("target"));
+            let output = machine.inside(|| cargo.output()).unwrap();
+            assert!(output.status.success(), "{output:?}");
+            machine.addresses()
+        };
+        assert_eq!(addresses_after("test"), [""; 0]);
+        assert_eq!(addresses_after("run"), ["203.0.113.7/32"]);
+    }
 
     /// Promise (negative control): an address that really stands on two interfaces is found, and one on one is not.
     #[test]

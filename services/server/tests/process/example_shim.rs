@@ -86,7 +86,7 @@ async fn allocations(client: &Client) -> usize {
 #[ignore = "needs python3-venv"]
 async fn it_survives_the_leaders_death() {
     let installer = format!("{ROOT}/deploy/shim/install.sh");
-    let installed = Command::new(installer)
+    let installed = berth_testkit::download::command(installer)
         .args([&format!("{ROOT}/proto"), FOLDER])
         .status();
     assert!(

@@ -3,6 +3,7 @@
 use berth_cloud_sim::http::Server;
 use berth_cloud_sim::setup::Reservation;
 use berth_cloud_sim::{Setup, Simulator};
+use berth_testkit_core::download;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::LazyLock;
@@ -30,7 +31,7 @@ fn python() -> PathBuf {
         run(Command::new("python3")
             .args(["-m", "venv", "--clear"])
             .arg(&venv));
-        run(Command::new(&python)
+        run(download::command(&python)
             .args(["-m", "pip", "install", "--quiet"])
             .args(PACKAGES));
     }

@@ -13,6 +13,7 @@ use berth_cni_tests::paths::packets::{PORT, is_cut_off, scan, talk};
 use berth_cni_tests::paths::{World, addresses};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::berthctl::warnings;
+use berth_testkit::download;
 use berth_testkit::shell::run;
 use serde_json::Value;
 
@@ -127,7 +128,8 @@ fn assert_shown_in_the_console(world: &mut World) {
         env!("CARGO_MANIFEST_DIR"),
         "/../integration/tests/console/browser"
     );
-    run(&format!("{folder}/install.sh"), &[]);
+    let installed = download::command(format!("{folder}/install.sh")).status();
+    assert!(installed.expect("it starts").success());
     let script = format!("{folder}/agents.js");
     let url = format!("http://{}/", world.cluster.members()[0].http());
     let screenshots = concat!(env!("CARGO_TARGET_TMPDIR"), "/console");

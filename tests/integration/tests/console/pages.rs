@@ -13,7 +13,8 @@ const SCREENSHOTS: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/console");
 const MARKUP: &str = "<img␣src=x␣onerror=alert(1)>";
 
 fn script(name: &str) -> Command {
-    printed(&mut Command::new(format!("{BROWSER}/install.sh")));
+    let installer = format!("{BROWSER}/install.sh");
+    printed(&mut berth_testkit::download::command(installer));
     let mut node = Command::new("node");
     node.arg(name).current_dir(BROWSER);
     node

@@ -11,6 +11,7 @@ For other commands, replace `cargo xtask demo` with `bash`, and type them in tha
 );
 
 pub mod berthd;
+pub mod download;
 mod fake_admin;
 pub mod measurement;
 pub mod polling;

@@ -47,6 +47,7 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
     println!("\n=== {name}: {} programs, side by side", programs.len());
     let begun = Instant::now();
     let built = workspace::target()?.join("debug");
+    let isolate = workspace::root()?.join("tests/isolate");
     // The build leaves gigabytes unwritten. The servers' syncs would queue behind them, and their leaders be deposed.
     let flushed = File::open(&built).and_then(|folder| Ok(rustix::fs::syncfs(folder)?));
     flushed.map_err(|error| Error::system("cannot flush the build to disk", &error))?;
@@ -59,7 +60,7 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
     // In a function of its own: else the lock would be held while the program runs.
     let next = || waiting.lock().pop();
     let run_program = |program: &Program| -> Result<()> {
-        let mut command = program.command(&built, threads);
+        let mut command = program.command(&isolate, &built, threads);
         command.envs(variables.iter().copied());
         let item = Ran::of(&program.name, command)?;
         let mut ran = ran.lock();
@@ -116,8 +117,9 @@ impl Program {
         self.name == name && self.tests.iter().any(|test| test.starts_with(module))
     }
 
-    /// As cargo would run it, and with the programs that were built beside it.
-    fn command(&self, programs: &Path, threads: usize) -> Command {
+    /// Returns the command that runs the tests as cargo would: through the script `isolate`, which
+    /// gives them a network of their own.
+    fn command(&self, isolate: &Path, programs: &Path, threads: usize) -> Command {
         let niceness = if PRIORITIZED.contains(&self.name.as_str()) {
             "-5"
         } else if DETERMINISTIC
@@ -136,7 +138,7 @@ impl Program {
         let mut command = Command::new("nice");
         command
             .args(["-n", niceness])
-            .arg(&self.path)
+            .args([isolate, &self.path])
             .args(["--include-ignored", "--exact"])
             .args(&self.tests)
             .current_dir(&self.folder)

@@ -154,7 +154,7 @@ fn another_server_is_left_alone() {
 #[test]
 #[ignore = "needs root, Go and protoc with its Go plugins"]
 fn the_go_client_works() {
-    let downloaded = Command::new("go")
+    let downloaded = berth_testkit_core::download::command("go")
         .args(["mod", "download"])
         .current_dir(format!("{ROOT}/deploy/shim/go"))
         .output();
