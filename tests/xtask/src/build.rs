@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use berth_testkit_core::sources;
+
 use crate::architecture::Architecture;
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
@@ -39,7 +41,13 @@ const SMALL_TEST: &str = "adapters";
 /// Builds these programs, or all for a release; cargo's own messages are shown.
 pub fn programs(names: &[&str], release: bool, interrupt: &Interrupt) -> Result<Programs> {
     match std::env::var_os(BUILT) {
-        Some(folder) if !release => return Ok(Programs::in_folder(Path::new(&folder))),
+        Some(folder) if !release => {
+            let folder = Path::new(&folder);
+            for name in names {
+                sources::check_listed(&folder.join(name)).map_err(Error::new)?;
+            }
+            return Ok(Programs::in_folder(folder));
+        }
         _ => {}
     }
     if release {

@@ -19,6 +19,7 @@ pub mod port;
 pub mod process;
 pub mod random;
 pub mod socket;
+pub mod sources;
 
 /// `cargo xtask test --long` sets this variable.
 pub const LONG_RUN: &str = "BERTH_LONG";

@@ -3,17 +3,17 @@
 use std::io;
 use std::path::PathBuf;
 
+use berth_testkit_core::sources::BUILD_COMMAND;
+
 /// What went wrong, with what the process itself said last.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A binary is not built.
-    #[error("{path} is not there: cargo build -p {package}, or set BERTH_BIN_DIR")]
-    NotBuilt {
-        /// Where it was looked for.
-        path: PathBuf,
-        /// Which package makes it.
-        package: String,
-    },
+    /// A program is not built.
+    #[error("{0} is missing; run `{BUILD_COMMAND}`, or set BERTH_BIN_DIR")]
+    NotBuilt(PathBuf),
+    /// A program is older than one of its sources.
+    #[error("{0}")]
+    Outdated(String),
     /// No folder for the data.
     #[error("no temporary folder: {0}")]
     Folder(#[source] io::Error),

@@ -77,6 +77,10 @@ fn paste(name: &str, lines: &[&str]) -> Output {
     }
     let programs = std::env::var_os("BERTH_BIN_DIR");
     let programs = programs.unwrap_or_else(|| Path::new(XTASK).with_file_name("").into());
+    for name in ["berthd", "berthctl", "berth-cni", "berth-loadtest"] {
+        let checked = berth_testkit_core::sources::check_listed(&Path::new(&programs).join(name));
+        checked.unwrap_or_else(|error| panic!("{error}"));
+    }
     let output = Command::new("unshare")
         .args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"])
         .args(["bash", "-c", &format!("{PRELUDE}{}", lines.join("\n"))])
