@@ -1,4 +1,4 @@
-//! Upgrades a cluster with an egress claim from release 0.8.0, while its pods call the partner. The
+//! Upgrades a cluster with an egress claim from release 0.9.0, while its pods call the partner. The
 //! long run's stage `upgrade` builds that release, and finds these tests by the module's name.
 
 mod service_table;
@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use berth_cni_tests::admin::{patience, until};
 use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::bpf::OtherBuild;
-use berth_cni_tests::paths::egress::{CLAIM, SELECTED, ShortCalls, ports_of, spec};
+use berth_cni_tests::paths::egress::{CLAIM, SELECTED, ShortCalls, spec};
 use berth_cni_tests::paths::kubernetes::Kubernetes;
 use berth_cni_tests::paths::node::Running;
-use berth_proto::v1::{ClusterStatusRequest, PortBlock};
+use berth_proto::v1::{ClusterStatusRequest, ClusterStatusResponse};
 use berth_testkit::http;
 use berth_testkit::process::{Setup, program};
 use berth_testkit::shell::run;
@@ -27,9 +27,9 @@ use self::traffic::Traffic;
 use crate::outside::way_out::make_firewall;
 use crate::restore::start_until;
 
-/// The variable that names the folder with the programs of release 0.8.0.
+/// The variable that names the folder with the programs of release 0.9.0.
 const EARLIER_PROGRAMS: &str = "BERTH_EARLIER_BIN_DIR";
-/// Three nodes are announcers. The fourth keeps its old agent while their blocks grow.
+/// Three nodes are announcers. The fourth is upgraded last.
 const NODES: usize = 4;
 /// How long each state of the upgrade is observed. It is longer than the leader keeps a
 /// `SyncEgress` call open, and longer than a stand-in needs to take over.
@@ -52,20 +52,16 @@ struct Site {
     traffic: Vec<Traffic>,
     /// The pod at index N runs on node N, for the first [`NODES`] pods.
     pods: Vec<Running>,
-    /// The blocks that release 0.8.0 has granted.
-    first_blocks: Vec<PortBlock>,
-    /// The nodes whose agents are still of release 0.8.0.
-    old_nodes: Vec<usize>,
     kubernetes: Kubernetes,
     world: World,
 }
 
-/// Promise: an upgrade from 0.8.0 breaks no connection of a selected pod, and loses none of its
-/// datagrams. New selected pods start at every step. Old agents keep their single block and do not
-/// spin, and in the end a busy node gets more ports. A router that drops the answers is noticed
+/// Promise: an upgrade from 0.9.0 breaks no connection of a selected pod, and loses none of its
+/// datagrams. New selected pods start at every step, and no agent spins. A busy node gets more
+/// ports, whichever release it and the announcers run. A router that drops the answers is noticed
 /// (control).
 #[test]
-#[ignore = "needs the programs of 0.8.0: cargo xtask test --long --only upgrade"]
+#[ignore = "needs the programs of 0.9.0: cargo xtask test --long --only upgrade"]
 fn egress_connections_survive() {
     let _turn = take_turn();
     let earlier = earlier_programs();
@@ -87,7 +83,7 @@ fn egress_connections_survive() {
 fn earlier_programs() -> PathBuf {
     let folder = std::env::var_os(EARLIER_PROGRAMS).map(PathBuf::from);
     folder.unwrap_or_else(|| {
-        panic!("set {EARLIER_PROGRAMS} to a folder with berthd and berth-agent of 0.8.0")
+        panic!("set {EARLIER_PROGRAMS} to a folder with berthd and berth-agent of 0.9.0")
     })
 }
 
@@ -114,14 +110,14 @@ fn upgrade(earlier: &Path, variant: Variant) {
     }
     let mut site = Site::start(world);
     let announcer = site.kubernetes.announcer(&site.world);
-    assert_eq!(site.cluster_version(), 11);
+    assert_eq!(site.status().cluster_version, 12);
     site.observe("all programs are old");
 
     site.upgrade_server();
     site.observe("the server is new");
-    site.world.berthctl("version raise --to 12");
-    assert_eq!(site.cluster_version(), 12);
-    site.use_most_ports(announcer);
+    let newest = site.status().highest_version;
+    site.world.berthctl(&format!("version raise --to {newest}"));
+    assert_eq!(site.status().cluster_version, newest);
     site.observe("the cluster version is raised");
 
     fs::remove_file(&installed_agent).expect("it is ours");
@@ -130,23 +126,20 @@ fn upgrade(earlier: &Path, variant: Variant) {
     let is_announcer = |at: &usize| announcers.contains(&format!("node-{}", at + 1));
     let mut order = Vec::from_iter((0..NODES).filter(|at| is_announcer(at) && *at != announcer));
     order.insert(variant.announcer_turn, announcer);
+    let last = (0..NODES).find(|at| !is_announcer(at));
+    let last = last.expect("one node is no announcer");
     for &at in &order {
         site.upgrade_agent(at);
         if at == order[0] {
-            // The node now wants more ports, while the other announcers know only single blocks.
-            site.use_most_ports(at);
+            // A new agent's ports grow, while the other announcers are old.
+            site.grow_ports(at);
         }
         site.observe(&format!("the agent of node-{} is new", at + 1));
     }
 
-    let last = site.old_nodes[0];
-    site.use_most_ports(last);
-    for &at in &order {
-        site.grow_ports(at);
-    }
-    site.observe("the new agents have more ports");
-    site.upgrade_agent(last);
     site.grow_ports(last);
+    site.observe("the old agent has more ports");
+    site.upgrade_agent(last);
     site.observe("all agents are new");
     site.assert_lost_answers_are_noticed();
 }
@@ -160,14 +153,10 @@ impl Site {
         let mut site = Self {
             traffic: Vec::new(),
             pods: Vec::new(),
-            first_blocks: Vec::new(),
-            old_nodes: Vec::from_iter(0..NODES),
             kubernetes,
             world,
         };
         let shared = site.start_pods();
-        site.first_blocks = site.kubernetes.egress().blocks;
-        assert_eq!(site.first_blocks.len(), NODES);
         for pod in &site.pods {
             for (partner, source) in site.world.partner().into_iter().zip(&shared) {
                 let traffic = Traffic::start(pod, site.world.far(), partner, *source);
@@ -202,11 +191,9 @@ impl Site {
         )
     }
 
-    fn cluster_version(&self) -> u32 {
-        let status = self
-            .kubernetes
-            .call(async |client| client.cluster_status(ClusterStatusRequest {}).await);
-        status.cluster_version
+    fn status(&self) -> ClusterStatusResponse {
+        self.kubernetes
+            .call(async |client| client.cluster_status(ClusterStatusRequest {}).await)
     }
 
     fn upgrade_server(&mut self) {
@@ -224,18 +211,6 @@ impl Site {
     fn upgrade_agent(&mut self, at: usize) {
         self.world.nodes[at].agent.stop();
         start_until(&mut self.world, at, "session is open");
-        self.old_nodes.retain(|old| *old != at);
-    }
-
-    /// Makes so many short calls from a node that a new agent would ask for more ports.
-    fn use_most_ports(&self, at: usize) {
-        let server = self.listen(0);
-        let calls = ports_of(&self.first_blocks, at).len() * 3 / 4;
-        self.pods[at].inside(|| {
-            for _ in 0..calls {
-                server.call().expect("the partner answers");
-            }
-        });
     }
 
     fn grow_ports(&self, at: usize) {
@@ -267,10 +242,6 @@ impl Site {
             status.announcers,
             status.blocks.len()
         );
-        for &at in &self.old_nodes {
-            let is_same = ports_of(&status.blocks, at) == ports_of(&self.first_blocks, at);
-            assert!(is_same, "{state}: {:?}", status.blocks);
-        }
         for traffic in &self.traffic {
             assert_eq!(traffic.check(), Ok(()), "{state}");
         }

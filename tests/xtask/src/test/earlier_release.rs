@@ -10,8 +10,8 @@ use crate::build::progress;
 use crate::error::{Error, Result};
 use crate::workspace;
 
-/// The commit of release 0.8.0.
-const COMMIT: &str = "c32fae33";
+/// The commit of release 0.9.0.
+const COMMIT: &str = "ae18d6b2c";
 /// The variable that tells the tests the folder of that release's programs. If it is set already,
 /// nothing is built.
 const VARIABLE: &str = "BERTH_EARLIER_BIN_DIR";

@@ -185,33 +185,18 @@ fn masquerading_outlives_a_restart_without_servers() {
     }
 }
 
-/// Promise: a connection that release 0.3.0 masqueraded in transit outlives the upgrade. New ones keep their caller, except from a link
-/// that only that node has.
+/// Promise: a node that forwards a call to another node's pod masquerades it if the caller is on a
+/// link that only this node has. A caller behind the router keeps its address (control).
 #[test]
-fn masqueraded_transit_outlives_the_upgrade() {
+fn only_a_private_links_transit_is_masqueraded() {
     with_vxlan(|| {
-        let mut world = office("vxlan", 2);
+        let world = office("vxlan", 2);
         let db = world.nodes[0].run("db");
         route_through(&world, POD_CIDRS, 1);
         wait_until_seen(world.far(), &db, world.far());
-        world.nodes[1].agent.kill();
-        world.nodes[1].nft(
-            "flush chain inet berth-overlay transit; flush chain inet berth-overlay postrouting; \
-             add rule inet berth-overlay postrouting oifname vxlan.berth masquerade",
-        );
-        let (at, entry) = ((db.addresses[0], PORT), on_lan(node_number(1))[0]);
-        let open = connect(world.far(), &db, at);
-        assert_eq!(
-            open.1.peer_addr().expect("a peer").ip().to_canonical(),
-            entry
-        );
-        world.nodes[1].restart_agent();
-        until("the pod sees its caller", || {
-            talk(world.far(), &db, at) == addresses(world.far())[0]
-        });
-        exchange(&open);
         let container = machine(&world.nodes[1].namespace, 7);
-        assert_eq!(talk(&container, &db, at), entry);
+        let seen = talk(&container, &db, (db.addresses[0], PORT));
+        assert_eq!(seen, on_lan(node_number(1))[0]);
     });
 }
 
