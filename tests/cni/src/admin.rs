@@ -8,7 +8,7 @@ use berth_client::{Client, Error, Options};
 use berth_proto::v1::{
     Allocation, ClusterStatusRequest, CreateClaimRequest, CreateVSwitchRequest, EventGroup,
     GetVSwitchRequest, ListAllocationsRequest, ListHistoryRequest, ListSessionsRequest,
-    RegisterNodeRequest, ReleaseClaimRequest, RemoveNodeRequest, Session,
+    RegisterNodeRequest, ReleaseClaimRequest, RemoveNodeRequest, Session, SessionState,
 };
 pub use berth_testkit::is_emulated;
 pub use berth_testkit::polling::PATIENCE;
@@ -77,7 +77,7 @@ impl Admin {
         self.call(async |admin| admin.create_vswitch(request).await);
     }
 
-    /// Until the cluster does all that its servers can: a new one begins with the oldest version.
+    /// Waits until the cluster has the highest version that its servers support.
     pub fn wait_for_version(&self) {
         until("the cluster's version has risen", || {
             let status =
@@ -166,7 +166,7 @@ impl Admin {
     /// Whether a node's agent speaks for it.
     pub fn has_session(&self, node: &str) -> bool {
         let session = self.session_of(node);
-        session.is_some_and(|session| session.state == "open")
+        session.is_some_and(|session| session.state() == SessionState::Open)
     }
 
     fn session_of(&self, node: &str) -> Option<Session> {
