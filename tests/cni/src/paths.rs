@@ -26,7 +26,6 @@ use berth_cloud_sim::{ECS, Simulator};
 use berth_testkit::is_long_run;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::process::{Cluster, Setup};
-use berth_testkit::shell::run;
 use serde_json::Value;
 
 use crate::berthctl;
@@ -91,8 +90,7 @@ pub fn addresses(host: &Namespace) -> Vec<IpAddr> {
 
 /// `ip` with these words.
 pub fn ip(host: &Namespace, line: &str) -> String {
-    // This is cheaper than `ip -n`, which copies the mount namespace and mounts /sys.
-    host.inside(|| run("ip", &Vec::from_iter(line.split_whitespace())))
+    host.ip(&Vec::from_iter(line.split_whitespace()))
 }
 
 impl World {
@@ -164,10 +162,15 @@ impl World {
 
     /// Nodes on one link, on which the outside host has a route to the pods.
     pub fn routed(nodes: u8) -> Self {
+        Self::routed_with(nodes, Setup::default())
+    }
+
+    /// Like [`Self::routed`], with other settings of the server.
+    pub fn routed_with(nodes: u8, setup: Setup) -> Self {
         mounts::isolate_test();
         let lan = Lan::new();
         let outside = lan.host("outside", 9);
-        let setup = Setup::default().listening_at(lan::address(9).parse().expect("an address"));
+        let setup = setup.listening_at(lan::address(9).parse().expect("an address"));
         let mut world = Self::start(outside, &setup, Ground::Lan { lan });
         world.berthctl(&format!(
             "vswitch create pods --zone {ZONE} --cidr {} --ipv6-cidr {}",

@@ -80,9 +80,8 @@ impl Namespace {
 
     /// `ip` in here.
     pub fn ip(&self, arguments: &[&str]) -> String {
-        let mut all = vec!["-n", &self.name];
-        all.extend(arguments);
-        run("ip", &all)
+        // This is cheaper than `ip -n`, which copies the mount namespace and mounts /sys.
+        self.inside(|| run("ip", arguments))
     }
 
     /// The addresses on its interfaces, without those of the link and of the loopback: "198.51.100.2/24".

@@ -221,17 +221,20 @@ impl Node {
         drop(self.namespace.inside(call));
     }
 
+    /// Returns the kinds of packets that the fast path leaves to other programs' netfilter rules.
+    pub fn exceptions(&self) -> Vec<String> {
+        let shown = self.inspect();
+        let lines = shown.lines();
+        let section = lines.skip_while(|line| !line.starts_with("Left to the kernel"));
+        let items = section.skip(1).map_while(|line| line.strip_prefix("  "));
+        items.map(str::to_owned).collect()
+    }
+
     /// What `berth-agent inspect --all` prints.
     pub fn inspect(&self) -> String {
         let program = self.agent.program();
         let [folder, _] = self.bpf.options();
-        let mut arguments = vec!["inspect", &folder];
-        // The benchmark's other build may be too old for the flag, and then lists its pods without it.
-        if program == berth_testkit::process::program("berth-agent")
-            || run(&program.to_string_lossy(), &["inspect", "--help"]).contains("--all")
-        {
-            arguments.push("--all");
-        }
+        let arguments = ["inspect", &folder, "--all"];
         self.namespace
             .inside(|| run(&program.to_string_lossy(), &arguments))
     }

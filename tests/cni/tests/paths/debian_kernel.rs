@@ -1,13 +1,11 @@
 //! What needs Debian's kernel. It is one test, because each test would boot a machine.
 
-use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::kube_proxy::ProxyMode;
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::virtual_machine;
 use berth_testkit::repetitions;
 
-use crate::faults::is_reported;
 use crate::{fast_path, laptop_kernel, overlay, policy, service_table, services, stacked};
 
 /// The machine does not inherit the environment. It learns of the long run by this filter, which matches no test.
@@ -30,17 +28,14 @@ fn its_modules_and_its_verifier() {
     println!("Services in eBPF and in nftables");
     virtual_machine::load(&service_table::kernels::MODULES);
     service_table::kernels::both_translators_work();
-    let mut world = World::overlay(if repeats_other_tests { 2 } else { 1 }, Underlay::Ipv4, &[]);
-    let kubernetes = world.enforce_beside_kube_proxy();
-    until("the module is named", || {
-        is_reported(&world, &["node-1", "modprobe vxlan"])
-    });
     if !repeats_other_tests {
         return;
     }
     println!("The overlay under IPVS");
     virtual_machine::load_vxlan();
     virtual_machine::load_ipvs();
+    let mut world = World::overlay(2, Underlay::Ipv4, &[]);
+    let kubernetes = world.enforce_beside_kube_proxy();
     policy::cluster_cidr::callers_keep_their_addresses(&mut world, &kubernetes, ProxyMode::Ipvs);
     drop(kubernetes);
     drop(world);

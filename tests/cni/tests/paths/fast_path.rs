@@ -5,6 +5,7 @@ mod conntrack;
 mod first_packet;
 mod foreign_rules;
 pub mod life;
+mod scenarios;
 mod settings;
 mod slow_rules;
 mod steering;
@@ -88,24 +89,18 @@ fn pods_talk_past_the_stack() {
 }
 
 /// Promise: over IPv4 the programs write and read the VXLAN header themselves, also a SYN's. The driver takes IPv6 inside (control).
-#[test]
-fn the_programs_speak_vxlan() {
-    with_vxlan(|| {
-        let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
-        let [pod, _, far] = three_pods(&world);
-        talks_and_pings(&pod, &far);
-        let [ipv4, mut ipv6] =
-            [0, 1].map(|family| connect(&pod, &far, (far.addresses[family], PORT)));
-        for node in &world.nodes {
-            node.nft("table inet berth-closed { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }");
-        }
-        ipv6.0.write_all(&[7]).expect("sent");
-        life::exchange(&ipv4);
-        world.nodes[0].nft("table inet berth-closed { chain out { type filter hook output priority 0; udp dport 4789 drop; }; }");
-        talk(&pod, &far, (far.addresses[0], PORT));
-        ipv6.1.set_nonblocking(true).expect("an option");
-        assert!(ipv6.1.read(&mut [0]).is_err(), "the control");
-    });
+fn the_programs_speak_vxlan(world: &World, [pod, _, far]: &[Running; 3]) {
+    talks_and_pings(pod, far);
+    let [ipv4, mut ipv6] = [0, 1].map(|family| connect(pod, far, (far.addresses[family], PORT)));
+    for node in &world.nodes {
+        node.nft("table inet berth-closed { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }");
+    }
+    ipv6.0.write_all(&[7]).expect("sent");
+    life::exchange(&ipv4);
+    world.nodes[0].nft("table inet berth-closed { chain out { type filter hook output priority 0; udp dport 4789 drop; }; }");
+    talk(pod, far, (far.addresses[0], PORT));
+    ipv6.1.set_nonblocking(true).expect("an option");
+    assert!(ipv6.1.read(&mut [0]).is_err(), "the control");
 }
 
 /// Promise: on a shared ENI only the first packet to a host outside the subnet passes the stack, which may translate it. The
@@ -214,8 +209,10 @@ pub fn hard_packets_arrive(mut world: World) {
 #[test]
 fn fragments_and_errors_follow_their_flow() {
     with_vxlan(|| {
-        hard_packets_arrive(World::routed(2));
         hard_packets_arrive(World::overlay(2, Underlay::Ipv4, &[]));
+        if is_long_run() {
+            hard_packets_arrive(World::routed(2));
+        }
     });
 }
 
@@ -259,24 +256,21 @@ fn is_limited(free: &Running, shaped: &Running) {
 }
 
 /// Promise: a guest behind a bridge in the pod gets frames with its own MAC, as KubeVirt's bridge binding needs.
-#[test]
-fn a_guest_behind_a_bridge_is_reached() {
-    let world = with_v2(World::routed(2));
-    let [pod, near, far] = three_pods(&world);
-    talks_and_pings(&pod, &near);
+fn a_guest_behind_a_bridge_is_reached(world: &World, [pod, near, far]: &[Running; 3]) {
+    talks_and_pings(pod, near);
     let (guest, own): (_, IpAddr) = (
         berth_testkit::namespace::Namespace::new("guest"),
         pod.addresses[0],
     );
     ip(
-        &pod,
+        pod,
         &format!(
             "link add tap type veth peer name eth0 netns {}",
             guest.name()
         ),
     );
     script(
-        &pod,
+        pod,
         "addr flush dev eth0; link add br0 up type bridge; link set eth0 master br0; link set tap up master br0",
     );
     script(
@@ -285,9 +279,9 @@ fn a_guest_behind_a_bridge_is_reached() {
             "addr add {own} dev eth0; link set eth0 up; route add default via 169.254.1.1 dev eth0 onlink"
         ),
     );
-    talk(&guest, &far, (far.addresses[0], PORT));
+    talk(&guest, far, (far.addresses[0], PORT));
     world.nodes.iter().for_each(|node| close_stack(node, ""));
-    for caller in [&near, &far] {
+    for caller in [near, far] {
         talk(caller, &guest, (own, PORT));
     }
 }

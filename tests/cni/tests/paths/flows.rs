@@ -13,8 +13,8 @@ use berth_cni_tests::paths::packets::{PORT, is_cut_off, scan, talk};
 use berth_cni_tests::paths::{World, addresses};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::berthctl::warnings;
-use berth_testkit::download;
 use berth_testkit::shell::run;
+use berth_testkit::{download, is_long_run};
 use serde_json::Value;
 
 use crate::policy::start_guarded;
@@ -138,7 +138,7 @@ fn assert_shown_in_the_console(world: &mut World) {
 }
 
 /// Promise: calls count once on shared ENIs, and between pods whose packets bypass their nodes. Such a pod's last call outlives it.
-/// The console shows the agents' flows and denials.
+/// In the long run, the console shows the agents' flows and denials.
 #[test]
 fn calls_count_on_enis() {
     let mut world = World::in_vpc(&["--mode exclusive", "--mode shared", "--mode exclusive"]);
@@ -149,7 +149,10 @@ fn calls_count_on_enis() {
     assert_counted_once(&world, &web, &shared);
     assert_counted_once(&world, &shared, &web);
     assert_listed_as_denied(&world, &other, &db);
-    assert_shown_in_the_console(&mut world);
+    // The console's own tests open these pages for every change, with scripted agents.
+    if is_long_run() {
+        assert_shown_in_the_console(&mut world);
+    }
 
     talk(&web, &world.outside, (addresses(&world.outside)[0], PORT));
     world.nodes[0].stop(&web);

@@ -21,9 +21,9 @@ use crate::{cleanup, fast_path, overlay, service_table};
 /// Docker Desktop's kernel lacks this module, but has `nft_fib_ipv4` and `nft_fib_ipv6`.
 const INET_FIB: &str = "nft_fib_inet";
 
-/// Promise: the ADD and `check` name each missing part of nftables. Without `fib` in the family
-/// `inet`, pods start, forged sources are dropped, and policies hold and are counted. The tables
-/// are repaired, and return to `inet` once the kernel allows it.
+/// Promise: the ADD and `check` name each missing part of nftables, and `check` names VXLAN's
+/// module. Without `fib` in the family `inet`, pods start, forged sources are dropped, and policies
+/// hold and are counted. The tables are repaired, and return to `inet` once the kernel allows it.
 pub fn pods_start_without_inet_fib() {
     let missing = [
         "nft_ct",
@@ -53,6 +53,9 @@ pub fn pods_start_without_inet_fib() {
 
     let [web, other, db] = ["web", "other", "db"].map(|name| kubernetes.run(&world, 0, name, name));
     until("check no longer names them", || !is_named());
+    until("check names the missing tunnel", || {
+        is_reported(&world, &["node-1", "modprobe vxlan"])
+    });
     assert_eq!(node.table_families("berth-sources"), ["ip", "ip6"]);
     for (family, outside) in addresses(&world.outside).into_iter().enumerate() {
         let source = talk(&web, &world.outside, (outside, PORT));

@@ -116,13 +116,26 @@ fn answers_every_socket(from: &Namespace, at: SocketAddr) -> IpAddr {
     answers[0].caller
 }
 
-/// Promise: pods and nodes reach a Service by each of its addresses and with every kind of socket; nobody else is translated.
+/// Promise: that of each step. The steps share a cluster, and each replaces the Service "web".
 #[test]
-fn every_address_of_a_service_answers() {
-    let (world, kubernetes, client, [near, far]) = cluster();
+fn calls_follow_their_service() {
+    let (world, kubernetes, client, backends) = cluster();
+    every_address_of_a_service_answers(&world, &kubernetes, &client, &backends);
+    let callers = [&*client, &world.nodes[0].namespace];
+    udp_leaves(&world, &kubernetes, callers, backends.each_ref());
+    the_service_decides_who_answers(&world, &kubernetes, &client, &backends);
+}
+
+/// Promise: pods and nodes reach a Service by each of its addresses and with every kind of socket; nobody else is translated.
+fn every_address_of_a_service_answers(
+    world: &World,
+    kubernetes: &Kubernetes,
+    client: &Running,
+    [near, far]: &[Backend; 2],
+) {
     let node = &world.nodes[0].namespace;
     assert!(!is_translated(&world.outside));
-    assert!(ask(&client, frontends(WEB)[0]).is_err(), "no Service yet");
+    assert!(ask(client, frontends(WEB)[0]).is_err(), "no Service yet");
 
     let external: [IpAddr; 2] =
         ["198.51.100.7", "2001:db8::7"].map(|text| text.parse().expect("valid"));
@@ -132,7 +145,7 @@ fn every_address_of_a_service_answers() {
         .iter_mut()
         .for_each(|port| port.node_port = NODE_PORT.into());
     let slice = endpoints("web", [near.ready(), far.ready()]);
-    apply(&world, &kubernetes, [Report::Service(fact.clone()), slice]);
+    apply(world, kubernetes, [Report::Service(fact.clone()), slice]);
     let node_ports =
         |host: &Namespace| [0, 1].map(|family| (addresses(host)[family], NODE_PORT).into());
     let all = [
@@ -142,27 +155,23 @@ fn every_address_of_a_service_answers() {
         node_ports(&world.nodes[1].namespace),
     ];
     for at in all.into_iter().flat_map(in_every_form) {
-        assert!(
-            client
-                .addresses
-                .contains(&answers_every_socket(&client, at))
-        );
+        assert!(client.addresses.contains(&answers_every_socket(client, at)));
         answers_every_socket(node, at);
-        assert_eq!(answerers(&client, at), "far near", "{at}");
+        assert_eq!(answerers(client, at), "far near", "{at}");
     }
     assert!(
-        ask(&client, node_ports(&world.outside)[0]).is_err(),
+        ask(client, node_ports(&world.outside)[0]).is_err(),
         "it is no node"
     );
 
     // The caller chooses among the nodes that have endpoints.
     fact.external_local = true;
-    apply(&world, &kubernetes, [Report::Service(fact)]);
+    apply(world, kubernetes, [Report::Service(fact)]);
     for (at, expected) in all.into_iter().zip(["far near", "far near", "near", "far"]) {
-        assert_eq!(answerers(&client, at[1]), expected);
+        assert_eq!(answerers(client, at[1]), expected);
     }
 
-    apply(&world, &kubernetes, [endpoints("web", [near.ready()])]);
+    apply(world, kubernetes, [endpoints("web", [near.ready()])]);
     for at in in_every_form(frontends(WEB)) {
         assert!(
             near.pod
@@ -171,13 +180,13 @@ fn every_address_of_a_service_answers() {
             "a hairpin"
         );
     }
-    a_direct_call_shows_the_backend(&client, &near);
+    a_direct_call_shows_the_backend(client, near);
 
-    apply(&world, &kubernetes, [endpoints("web", [])]);
+    apply(world, kubernetes, [endpoints("web", [])]);
     for at in all.into_iter().flat_map(in_every_form) {
         let errors = [
-            ask(&client, at),
-            ask_by_udp(&udp_socket(&client, at), Some(at)),
+            ask(client, at),
+            ask_by_udp(&udp_socket(client, at), Some(at)),
         ];
         let kinds = errors.map(|error| error.expect_err("no endpoint").kind());
         assert_eq!(kinds, [refusal(); 2], "{at}");
@@ -197,78 +206,73 @@ fn a_direct_call_shows_the_backend(client: &Namespace, backend: &Backend) {
 }
 
 /// Promise: internalTrafficPolicy, hints, terminating endpoints and session affinity decide who answers.
-#[test]
-fn the_service_decides_who_answers() {
-    let (world, kubernetes, client, [near, far]) = cluster();
+fn the_service_decides_who_answers(
+    world: &World,
+    kubernetes: &Kubernetes,
+    client: &Running,
+    [near, far]: &[Backend; 2],
+) {
     let at = frontends(WEB)[0];
     let set = |fact: &ServiceFact, slice: [Vec<ServiceEndpoint>; 2]| {
         apply(
-            &world,
-            &kubernetes,
+            world,
+            kubernetes,
             [Report::Service(fact.clone()), endpoints("web", slice)],
         );
     };
-    let terminating = |one: &mut ServiceEndpoint| (one.ready, one.terminating) = (false, true);
+    let terminating =
+        |endpoint: &mut ServiceEndpoint| (endpoint.ready, endpoint.terminating) = (false, true);
     let local = ServiceFact {
         internal_local: true,
         ..web()
     };
     set(&local, [near.ready(), far.ready()]);
-    assert_eq!(answerers(&client, at), "near");
+    assert_eq!(answerers(client, at), "near");
     assert_eq!(answerers(&world.nodes[1].namespace, at), "far");
     set(&local, [Vec::new(), far.ready()]);
-    assert!(is_refused(&client, at));
+    assert!(is_refused(client, at));
 
     set(&web(), [near.with(terminating), far.ready()]);
-    assert_eq!(answerers(&client, at), "far");
+    assert_eq!(answerers(client, at), "far");
     set(&web(), [near.with(terminating), Vec::new()]);
-    assert_eq!(answerers(&client, at), "near");
+    assert_eq!(answerers(client, at), "near");
 
-    let zone =
-        |zone: &'static str| move |one: &mut ServiceEndpoint| one.for_zones = vec![zone.into()];
+    let zone = |zone: &'static str| {
+        move |endpoint: &mut ServiceEndpoint| endpoint.for_zones = vec![zone.into()]
+    };
     set(&web(), [near.with(zone("a")), far.with(zone("b"))]);
-    assert_eq!(answerers(&client, at), "far near", "the node has no zone");
-    apply(&world, &kubernetes, [node_with(1, &[], "b")]);
-    assert_eq!(answerers(&client, at), "far");
-    let own_node = |one: &mut ServiceEndpoint| one.for_nodes = vec![one.node.clone()];
+    assert_eq!(answerers(client, at), "far near", "the node has no zone");
+    apply(world, kubernetes, [node_with(1, &[], "b")]);
+    assert_eq!(answerers(client, at), "far");
+    let own_node =
+        |endpoint: &mut ServiceEndpoint| endpoint.for_nodes = vec![endpoint.node.clone()];
     set(&web(), [near.with(own_node), far.with(own_node)]);
-    assert_eq!(answerers(&client, at), "near");
+    assert_eq!(answerers(client, at), "near");
 
     let sticky = |affinity_seconds| ServiceFact {
         affinity_seconds,
         ..web()
     };
     set(&sticky(600), [near.ready(), far.ready()]);
-    let (first, other) = match &*answerers(&client, at) {
-        "near" => (&near, &far),
-        "far" => (&far, &near),
+    let (first, other) = match &*answerers(client, at) {
+        "near" => (near, far),
+        "far" => (far, near),
         both => panic!("{both} answer"),
     };
     set(&sticky(600), [other.ready(), Vec::new()]);
-    assert_eq!(answerers(&client, at), other.pod.pod.name);
+    assert_eq!(answerers(client, at), other.pod.pod.name);
     set(&sticky(600), [first.ready(), other.ready()]);
-    assert_eq!(answerers(&client, at), other.pod.pod.name);
+    assert_eq!(answerers(client, at), other.pod.pod.name);
     set(&sticky(1), [first.ready(), other.ready()]);
     let pause = std::time::Duration::from_millis(1_100);
     berth_cni_tests::admin::until_within(40 * pause, "an idle client chooses again", || {
         // The affinity's timeout is what is tested.
         std::thread::sleep(pause);
-        ask(&client, at).expect("an answer").backend == first.pod.pod.name
+        ask(client, at).expect("an answer").backend == first.pod.pod.name
     });
 }
 
 /// Promise: a UDP socket stays with its backend while that serves, and leaves it afterwards.
-#[test]
-fn udp_sockets_leave_a_deleted_backend() {
-    let (world, kubernetes, client, [near, far]) = cluster();
-    udp_leaves(
-        &world,
-        &kubernetes,
-        [&client, &world.nodes[0].namespace],
-        [&near, &far],
-    );
-}
-
 fn udp_leaves(
     world: &World,
     kubernetes: &Kubernetes,

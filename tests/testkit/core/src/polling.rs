@@ -72,8 +72,8 @@ pub fn wait_within<C: Condition>(
 /// Many checks start a program, and at a fixed rate a long wait would take a whole core from the other tests. So costly checks
 /// get rarer as the wait goes on, and cheap ones stay frequent.
 pub fn pause(waited: Duration, last_check_took: Duration) -> Duration {
-    (last_check_took * 10)
-        .min(waited / 4)
+    (last_check_took * 30)
+        .min(waited / 2)
         .clamp(SHORTEST, LONGEST)
 }
 

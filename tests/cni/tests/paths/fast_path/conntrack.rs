@@ -7,17 +7,16 @@ use std::time::Duration;
 use berth_cni_tests::admin::{PATIENCE, until};
 use berth_cni_tests::paths::kubernetes::{app, only, policy};
 use berth_cni_tests::paths::node::{Node, Running};
-use berth_cni_tests::paths::overlay::{Underlay, sysctl};
+use berth_cni_tests::paths::overlay::sysctl;
 use berth_cni_tests::paths::packets::{PORT, connect, listen, receive};
 use berth_cni_tests::paths::{World, addresses, ip};
-use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::shell::run;
 use berth_testkit::socket::retry_if_interrupted;
 use rustix::net::sockopt::{Timeout, set_socket_reuseaddr, set_socket_timeout};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
 
 use super::life::{exchange, tc};
-use super::{bound, close_stack, is_answered, talks_and_pings, three_pods, with_v2};
+use super::{bound, close_stack, is_answered, talks_and_pings};
 
 /// As kube-proxy would, for TCP and UDP.
 pub fn translate(node: &Node, service: SocketAddr, backend: SocketAddr) {
@@ -80,30 +79,25 @@ fn shares_a_port(pod: &Running, backend: &Running, port: u16, targets: [SocketAd
 
 /// Promise: a direct and a translated connection from one port to one backend both work: in either order, by TCP and UDP, whether
 /// the caller's or the backend's node translates.
-#[test]
-fn one_port_reaches_a_pod_and_its_service() {
-    with_vxlan(|| {
-        let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
-        let [pod, near, far] = three_pods(&world);
-        talks_and_pings(&pod, &near);
-        talks_and_pings(&pod, &far);
-        let [ipv4, ipv6] =
-            ["172.16.0.10", "fd00:16::10"].map(|ip| ip.parse::<IpAddr>().expect("an address"));
-        let node_address = addresses(&world.nodes[1].namespace)[0];
-        let cases = [
-            (0, ipv4, &near),
-            (0, ipv4, &far),
-            (0, ipv6, &far),
-            (1, node_address, &far),
-        ];
-        for ((at, address, backend), port) in cases.into_iter().zip(20_000..) {
-            let service = SocketAddr::new(address, port);
-            let direct = SocketAddr::new(backend.addresses[usize::from(address.is_ipv6())], PORT);
-            translate(&world.nodes[at], service, direct);
-            shares_a_port(&pod, backend, port, [direct, service]);
-            shares_a_port(&pod, backend, port + 100, [service, direct]);
-        }
-    });
+pub fn one_port_reaches_a_pod_and_its_service(world: &World, [pod, near, far]: &[Running; 3]) {
+    talks_and_pings(pod, near);
+    talks_and_pings(pod, far);
+    let [ipv4, ipv6] =
+        ["172.16.0.10", "fd00:16::10"].map(|ip| ip.parse::<IpAddr>().expect("an address"));
+    let node_address = addresses(&world.nodes[1].namespace)[0];
+    let cases = [
+        (0, ipv4, near),
+        (0, ipv4, far),
+        (0, ipv6, far),
+        (1, node_address, far),
+    ];
+    for ((at, address, backend), port) in cases.into_iter().zip(20_000..) {
+        let service = SocketAddr::new(address, port);
+        let direct = SocketAddr::new(backend.addresses[usize::from(address.is_ipv6())], PORT);
+        translate(&world.nodes[at], service, direct);
+        shares_a_port(pod, backend, port, [direct, service]);
+        shares_a_port(pod, backend, port + 100, [service, direct]);
+    }
 }
 
 /// A TCP connection and a UDP flow on which only the server speaks.
@@ -271,57 +265,49 @@ fn redirect_busy_flows(node: &Node, pod: &Running, old: &Running, new: &Running)
 
 /// Promise: of a stream of datagrams each arrives once. The nodes' stacks see only samples, and yet a firewall ends the stream, and
 /// streams follow a new NAT rule after `conntrack -D`.
-#[test]
-fn conntrack_follows_udp_by_samples() {
-    with_vxlan(|| {
-        let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
-        let [pod, near, far] = three_pods(&world);
-        talks_and_pings(&pod, &far);
-        redirect_busy_flows(&world.nodes[0], &pod, &far, &near);
-        let (client, server) = (bound(&pod, 0, 0), bound(&far, 0, PORT));
-        client
-            .connect(server.local_addr().expect("bound"))
-            .expect("a route");
-        for node in &world.nodes {
-            node.nft("table inet seen { chain forward { type filter hook forward priority 0; meta l4proto udp counter; }; }");
+pub fn conntrack_follows_udp_by_samples(world: &World, [pod, near, far]: &[Running; 3]) {
+    talks_and_pings(pod, far);
+    redirect_busy_flows(&world.nodes[0], pod, far, near);
+    let (client, server) = (bound(pod, 0, 0), bound(far, 0, PORT));
+    client
+        .connect(server.local_addr().expect("bound"))
+        .expect("a route");
+    for node in &world.nodes {
+        node.nft("table inet seen { chain forward { type filter hook forward priority 0; meta l4proto udp counter; }; }");
+    }
+    let seen = |node: &Node| -> u32 {
+        let listed = node.nft("list table inet seen");
+        let mut words = listed.split(' ').skip_while(|word| *word != "packets");
+        words
+            .nth(1)
+            .and_then(|count| count.parse().ok())
+            .expect("a counter")
+    };
+    let mut sent = 0_u32;
+    until("the stacks have seen few of the datagrams", || {
+        // This takes longer than the time between two samples.
+        for _ in 0..300 {
+            let mut received = [0; 4];
+            sent += 1;
+            client.send(&sent.to_ne_bytes()).expect("sent");
+            receive(&server, &mut received).expect("received");
+            assert_eq!(received, sent.to_ne_bytes());
+            std::thread::sleep(Duration::from_millis(5));
         }
-        let seen = |node: &Node| -> u32 {
-            let listed = node.nft("list table inet seen");
-            let mut words = listed.split(' ').skip_while(|word| *word != "packets");
-            words
-                .nth(1)
-                .and_then(|count| count.parse().ok())
-                .expect("a counter")
-        };
-        let mut sent = 0_u32;
-        until("the stacks have seen few of the datagrams", || {
-            // This takes longer than the time between two samples.
-            for _ in 0..300 {
-                let mut received = [0; 4];
-                sent += 1;
-                client.send(&sent.to_ne_bytes()).expect("sent");
-                receive(&server, &mut received).expect("received");
-                assert_eq!(received, sent.to_ne_bytes());
-                std::thread::sleep(Duration::from_millis(5));
-            }
-            world.nodes.iter().all(|node| seen(node) < sent / 2)
-        });
-        close_stack(&world.nodes[1], "");
-        server
-            .set_read_timeout(Some(Duration::from_millis(500)))
-            .expect("a timeout");
-        until("the stream ends", || {
-            client.send(&[1]).is_ok() && receive(&server, &mut [0]).is_err()
-        });
+        world.nodes.iter().all(|node| seen(node) < sent / 2)
+    });
+    close_stack(&world.nodes[1], "");
+    server
+        .set_read_timeout(Some(Duration::from_millis(500)))
+        .expect("a timeout");
+    until("the stream ends", || {
+        client.send(&[1]).is_ok() && receive(&server, &mut [0]).is_err()
     });
 }
 
 /// Promise: in mode `routed`, a connection to an address that nobody has gets "No route to host", as without V2.
-#[test]
-fn an_unused_address_is_unreachable() {
-    let world = with_v2(World::routed(2));
-    let [pod, _, far] = three_pods(&world);
-    world.nodes[1].stop(&far);
+pub fn an_unused_address_is_unreachable(world: &World, [pod, _, far]: &[Running; 3]) {
+    world.nodes[1].stop(far);
     let unused = SocketAddr::new(far.addresses[0], PORT);
     // The gone pod's announcement may have made an entry.
     ip(
@@ -336,11 +322,11 @@ fn an_unused_address_is_unreachable() {
 }
 
 /// Promise: kube-proxy gets the calls to a Service's address in the pods' own subnet.
-#[test]
-fn a_load_balancer_in_the_subnet_is_translated() {
-    let world = with_v2(World::routed(2));
-    let [pod, backend, balancer] = three_pods(&world);
+pub fn a_load_balancer_in_the_subnet_is_translated(
+    world: &World,
+    [pod, backend, balancer]: &[Running; 3],
+) {
     let dialed = SocketAddr::new(balancer.addresses[0], PORT);
     translate(&world.nodes[0], dialed, (backend.addresses[0], PORT).into());
-    exchange(&connect(&pod, &backend, dialed));
+    exchange(&connect(pod, backend, dialed));
 }

@@ -6,15 +6,14 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use berth_cni_tests::admin::{PATIENCE, until};
 use berth_cni_tests::paths::node::{Node, Running};
-use berth_cni_tests::paths::overlay::{Underlay, sysctl};
+use berth_cni_tests::paths::overlay::sysctl;
 use berth_cni_tests::paths::packets::{PORT, connect};
 use berth_cni_tests::paths::{World, ip};
-use berth_cni_tests::virtual_machine::with_vxlan;
 use rustix::net::{Shutdown, connect_unspec, shutdown};
 
 use super::conntrack::dial;
 use super::life::exchange;
-use super::{bound, is_answered, talks_and_pings, three_pods, with_v2};
+use super::{bound, is_answered, talks_and_pings};
 
 pub fn set_rule(node: &Node, rule: &str) {
     node.nft(&format!(
@@ -30,19 +29,14 @@ fn is_fast(node: &Node, client: &TcpStream) -> bool {
 
 /// Promise: a rule for new connections holds on the caller's node, on the server's, and between pods of one node. A flow that a rule
 /// changes stays with the stack. Under a rule that only counts, it is fast (control).
-#[test]
-fn rules_judge_every_new_flow() {
-    with_vxlan(|| {
-        let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
-        let [pod, near, far] = three_pods(&world);
-        for (at, server) in [(0, &near), (0, &far), (1, &far)] {
-            let node = &world.nodes[at];
-            talks_and_pings(&pod, server);
-            is_rejected(node, &pod, server);
-            changed_flows_stay_ordinary(node, &pod, server);
-        }
-        swapped_ends_are_a_new_connection(&world, &pod, &far);
-    });
+pub fn rules_judge_every_new_flow(world: &World, [pod, near, far]: &[Running; 3]) {
+    for (at, server) in [(0, near), (0, far), (1, far)] {
+        let node = &world.nodes[at];
+        talks_and_pings(pod, server);
+        is_rejected(node, pod, server);
+        changed_flows_stay_ordinary(node, pod, server);
+    }
+    swapped_ends_are_a_new_connection(world, pod, far);
 }
 
 fn is_rejected(node: &Node, pod: &Running, server: &Running) {
@@ -110,23 +104,20 @@ fn swapped_ends_are_a_new_connection(world: &World, running: &Running, other: &R
 }
 
 /// Promise: an old conntrack entry lets only one SYN skip the rules for new connections, as with V1. The next is new, and fast (control).
-#[test]
-fn an_old_entry_ends_with_the_connection_that_reuses_it() {
-    let world = with_v2(World::routed(1));
+pub fn an_old_entry_ends_with_the_connection_that_reuses_it(
+    world: &World,
+    [pod, near, _]: &[Running; 3],
+) {
     let node = &world.nodes[0];
-    let [pod, near] = ["pod", "near"].map(|name| node.run(name));
-    node.wait_for_fast_path();
     sysctl(
         &node.namespace,
         "netfilter/nf_conntrack_tcp_timeout_close=3600",
     );
     let end = |pod: &Running| SocketAddr::new(pod.addresses[0], 20_000);
-    let listener = near
-        .inside(|| TcpListener::bind(end(&near)))
-        .expect("bound");
+    let listener = near.inside(|| TcpListener::bind(end(near))).expect("bound");
     let open_under = |rule| {
         set_rule(node, rule);
-        let dialed = dial(&pod, end(&pod), end(&near));
+        let dialed = dial(pod, end(pod), end(near));
         let stream = (dialed, listener.accept().expect("a call").0);
         exchange(&stream);
         stream
@@ -173,19 +164,17 @@ fn changed_connections_are_not_adopted() {
 }
 
 /// Promise: an upload learns of a smaller MTU, although the node's firewall drops the ICMP errors of connections that it does not track.
-#[test]
-fn an_icmp_error_returns_its_connection_to_conntrack() {
-    with_vxlan(|| {
-        let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
-        let [pod, _, far] = three_pods(&world);
-        let guest = super::tunnel::guest_behind(&far);
-        let node = &world.nodes[0];
-        set_rule(node, "ct state untracked drop");
-        let (mut client, mut server) = connect(&pod, &guest, (far.addresses[0], PORT));
-        assert!(is_fast(node, &client));
-        ip(&far, "route add 10.0.2.2 dev tap mtu lock 1000");
-        client.write_all(&[0; 1_200]).expect("sent");
-        server.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        server.read_exact(&mut [0; 1_200]).expect("received");
-    });
+pub fn an_icmp_error_returns_its_connection_to_conntrack(
+    world: &World,
+    [pod, _, far]: &[Running; 3],
+) {
+    let guest = super::tunnel::guest_behind(far);
+    let node = &world.nodes[0];
+    set_rule(node, "ct state untracked drop");
+    let (mut client, mut server) = connect(pod, &guest, (far.addresses[0], PORT));
+    assert!(is_fast(node, &client));
+    ip(far, "route add 10.0.2.2 dev tap mtu lock 1000");
+    client.write_all(&[0; 1_200]).expect("sent");
+    server.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    server.read_exact(&mut [0; 1_200]).expect("received");
 }

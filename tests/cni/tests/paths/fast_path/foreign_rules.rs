@@ -70,15 +70,7 @@ impl Site {
         until_within(
             Duration::from_secs(360),
             &format!("only {expected:?} are left to the kernel"),
-            || {
-                let shown = self.node().inspect();
-                let section = shown
-                    .lines()
-                    .skip_while(|line| !line.starts_with("Left to the kernel"))
-                    .skip(1);
-                let found = Vec::from_iter(section.map_while(|line| line.strip_prefix("  ")));
-                found == expected
-            },
+            || self.node().exceptions() == expected,
         );
     }
 

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use berth_cni_tests::admin::{PATIENCE, until, until_within};
+use berth_cni_tests::admin::{PATIENCE, until};
 use berth_cni_tests::berthctl::warnings;
 use berth_cni_tests::paths::bpf::has_tcx;
 use berth_cni_tests::paths::kubernetes::{app, only, policy};
@@ -12,7 +12,7 @@ use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::packets::{PORT, arrives, connect, is_cut_off, lost_during, talk};
 use berth_cni_tests::paths::{World, ip, variants};
 use berth_cni_tests::virtual_machine::with_vxlan;
-use berth_testkit::process::binary;
+use berth_testkit::process::{Setup, binary};
 use berth_testkit::shell::run;
 
 use super::{close_stack, talks_and_pings, with_v2};
@@ -174,7 +174,8 @@ fn filters_give_way_to_tcx() {
 /// pod of the same dead agent goes on (control).
 #[test]
 fn a_fence_holds() {
-    let mut world = with_v2(World::routed(2));
+    let setup = Setup::default().flag("--session-ttl-s", "20");
+    let mut world = with_v2(World::routed_with(2, setup));
     world.berthctl("vswitch set pods --fencing lease");
     world.berthctl("claim create shop/db-0 --vswitch pods");
     let pods = [(0, "db-0"), (0, "plain"), (1, "far")];
@@ -182,7 +183,7 @@ fn a_fence_holds() {
     world.nodes.iter().for_each(Node::wait_for_fast_path);
     talks_and_pings(&fenced, &far);
     world.nodes[0].agent.kill();
-    until_within(PATIENCE * 4, "the fence has closed", || {
+    until("the fence has closed", || {
         is_cut_off(&far, &fenced, fenced.addresses[0])
     });
     assert!(!arrives(

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
-use berth_cni_tests::paths::node::Node;
+use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::overlay::{Underlay, script, sysctl};
 use berth_cni_tests::paths::packets::{PORT, connect, listen, talk, wait_for_fin};
 use berth_cni_tests::paths::{World, ip};
@@ -83,12 +83,8 @@ fn a_lasting_connection_has_a_true_entry() {
 /// Promise: a fast connection stays fast although a rule has just rejected a call with the same
 /// addresses and ports. Newer kernels then keep a closed conntrack entry, which would make the
 /// connection's packets invalid.
-#[test]
-fn the_entry_of_a_rejected_call_is_replaced() {
-    let world = with_v2(World::routed(1));
+pub fn the_entry_of_a_rejected_call_is_replaced(world: &World, [pod, near, _]: &[Running; 3]) {
     let node = &world.nodes[0];
-    let [pod, near] = ["pod", "near"].map(|name| node.run(name));
-    node.wait_for_fast_path();
     sysctl(
         &node.namespace,
         "netfilter/nf_conntrack_tcp_timeout_close=3600",
@@ -99,7 +95,7 @@ fn the_entry_of_a_rejected_call_is_replaced() {
     let open = || {
         set_rule(node, "counter");
         (
-            dial(&pod, client, server),
+            dial(pod, client, server),
             listener.accept().expect("a call").0,
         )
     };
@@ -109,7 +105,7 @@ fn the_entry_of_a_rejected_call_is_replaced() {
     let earlier = open();
     reset(&earlier.0, &earlier.1);
     set_rule(node, "ct state new reject with tcp reset");
-    try_dial(&pod, client, server).expect_err("the rule rejects the call");
+    try_dial(pod, client, server).expect_err("the rule rejects the call");
     let stream = open();
     node.agent.signal(Signal::CONT);
     until("the agent has replaced the entry", || {

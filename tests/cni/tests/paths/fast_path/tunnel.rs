@@ -1,16 +1,13 @@
 //! The shortcuts that the programs take in the overlay.
 
 use berth_cni_tests::admin::until;
-use berth_cni_tests::paths::node::Node;
-use berth_cni_tests::paths::overlay::{Underlay, script, sysctl};
+use berth_cni_tests::paths::node::{Node, Running};
+use berth_cni_tests::paths::overlay::{script, sysctl};
 use berth_cni_tests::paths::packets::{PORT, talk};
 use berth_cni_tests::paths::{World, ip};
-use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::shell::run;
 use serde_json::Value;
-
-use super::{three_pods, with_v2};
 
 fn bytes_through_driver(node: &Node) -> u64 {
     let shown = ip(&node.namespace, "-json -stats link show vxlan.berth");
@@ -43,21 +40,19 @@ pub fn guest_behind(pod: &Namespace) -> Namespace {
 
 /// Promise: merged TCP packets reach a pod's socket past the VXLAN driver, also after the router's MAC has changed. Those that the pod
 /// forwards pass the driver, which clears their offload flags (control).
-#[test]
-fn merged_packets_skip_the_driver_unless_the_pod_forwards_them() {
-    with_vxlan(|| {
-        let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
-        let [pod, _, far] = three_pods(&world);
-        let passes_driver = |server: &Namespace| {
-            let before = bytes_through_driver(&world.nodes[1]);
-            talk(&pod, server, (far.addresses[0], PORT));
-            // A few small packets may do so anyway.
-            bytes_through_driver(&world.nodes[1]) > before + 500
-        };
-        until("the programs unwrap all packets", || !passes_driver(&far));
-        ip(&world.outside, "link set port1 address 02:00:00:00:00:99");
-        ip(&world.nodes[0].namespace, "neigh flush dev eth0");
-        until("they use the new MAC", || !passes_driver(&far));
-        assert!(passes_driver(&guest_behind(&far)));
-    });
+pub fn merged_packets_skip_the_driver_unless_the_pod_forwards_them(
+    world: &World,
+    [pod, _, far]: &[Running; 3],
+) {
+    let passes_driver = |server: &Namespace| {
+        let before = bytes_through_driver(&world.nodes[1]);
+        talk(pod, server, (far.addresses[0], PORT));
+        // A few small packets may do so anyway.
+        bytes_through_driver(&world.nodes[1]) > before + 500
+    };
+    until("the programs unwrap all packets", || !passes_driver(far));
+    ip(&world.outside, "link set port1 address 02:00:00:00:00:99");
+    ip(&world.nodes[0].namespace, "neigh flush dev eth0");
+    until("they use the new MAC", || !passes_driver(far));
+    assert!(passes_driver(&guest_behind(far)));
 }

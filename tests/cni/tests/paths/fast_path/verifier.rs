@@ -3,19 +3,14 @@
 use std::fs;
 
 use berth_cni_tests::paths::World;
-
-use super::with_v2;
+use berth_cni_tests::paths::node::Running;
 
 /// A fifth of the kernel's limit, because one kernel counts over three times as many as another.
 const VERIFIED_INSTRUCTIONS_MAX: u32 = 200_000;
 
 /// Promise: the programs stay far below the verifier's limit, so other kernels than this one load them too.
-#[test]
-fn the_programs_leave_room_for_other_kernels() {
-    let world = with_v2(World::routed(1));
+pub fn the_programs_leave_room_for_other_kernels(world: &World, _: &[Running; 3]) {
     let node = &world.nodes[0];
-    let _pod = node.run("pod");
-    node.wait_for_fast_path();
     let folder = format!("/proc/{}/fdinfo", node.agent.process_id());
     let descriptors = fs::read_dir(folder).expect("the agent runs").flatten();
     let descriptions = descriptors.filter_map(|entry| fs::read_to_string(entry.path()).ok());
