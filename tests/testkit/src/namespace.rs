@@ -158,8 +158,7 @@ mod tests {
                 let status = std::process::Command::new("sh").args(["-c", script]).status();
                 assert!(status.unwrap().success());
             }
-            #[test]
-            fn test() { main() }
+            #[test] fn test() { main() }
             "#,
         ),
     ];
