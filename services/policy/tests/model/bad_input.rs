@@ -356,7 +356,10 @@ fn a_policys_rules_are_sent_and_kept_once() {
     (0..20).for_each(|number| add_pod(&mut rig, number));
     let new = rig.watch("here");
     let once: usize = rig.pull(new).iter().map(Message::encoded_len).sum();
-    assert!((10_000..40_000).contains(&once), "{once}");
+    let first_pod = rig.nodes[&new].1.pods.values().next().expect("a pod");
+    let pod_rules = first_pod.groups().flat_map(|group| &group.rules);
+    let copy_bytes: usize = pod_rules.map(Message::encoded_len).sum();
+    assert!((copy_bytes..3 * copy_bytes).contains(&once), "{once}");
     add_pod(&mut rig, 20);
     let another: usize = rig.pull(new).iter().map(Message::encoded_len).sum();
     assert!(another < 1_000, "{another}");
