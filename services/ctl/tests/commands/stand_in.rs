@@ -1,5 +1,6 @@
 //! A server that notes what it is asked and answers from a script.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
@@ -7,8 +8,13 @@ use berth_proto::v1::admin_server::AdminServer;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::facts_server::{Facts, FactsServer};
 use berth_proto::v1::*;
+use http_body::Frame;
+use http_body_util::StreamBody;
+use prost::bytes::Bytes;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_stream::{Stream, StreamExt};
+use tonic::codegen::http::HeaderMap;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 /// What was asked, in order, as Rust shows it.
@@ -19,6 +25,21 @@ pub struct StandIn {
     pub asked: Asked,
     /// What `ledger_digest` answers.
     pub digest: &'static str,
+}
+
+/// Answers `ListWarnings` with an empty message. The rest of the service `Usage` is missing.
+async fn no_findings(_request: Bytes) -> axum::response::Response {
+    let mut trailers = HeaderMap::new();
+    trailers.insert("grpc-status", "0".parse().expect("a number"));
+    let frames = [
+        Frame::data(Bytes::from(vec![0_u8; 5])),
+        Frame::trailers(trailers),
+    ];
+    let body = StreamBody::new(tokio_stream::iter(frames.map(Ok::<_, Infallible>)));
+    let response = axum::response::Response::builder().header("content-type", "application/grpc");
+    response
+        .body(axum::body::Body::new(body))
+        .expect("a response")
 }
 
 // === impl StandIn ===
@@ -33,9 +54,14 @@ impl StandIn {
             let runtime = tokio::runtime::Runtime::new().expect("a runtime");
             runtime.block_on(async move {
                 let listener = tokio::net::TcpListener::from_std(listener).expect("a listener");
-                let server = tonic::transport::Server::builder()
-                    .add_service(AdminServer::new(self.clone()))
-                    .add_service(FactsServer::new(self));
+                let routes = Routes::new(AdminServer::new(self.clone()))
+                    .add_service(FactsServer::new(self))
+                    .into_axum_router()
+                    .route(
+                        "/berth.v1.Usage/ListWarnings",
+                        axum::routing::post(no_findings),
+                    );
+                let server = tonic::transport::Server::builder().add_routes(Routes::from(routes));
                 server
                     .serve_with_incoming(TcpListenerStream::new(listener))
                     .await
@@ -175,13 +201,6 @@ impl FakeAdmin for StandIn {
         _: Request<ListClaimsRequest>,
     ) -> Result<Response<ListClaimsResponse>, Status> {
         Ok(Response::new(ListClaimsResponse::default()))
-    }
-
-    async fn list_warnings(
-        &self,
-        _: Request<ListWarningsRequest>,
-    ) -> Result<Response<ListWarningsResponse>, Status> {
-        Ok(Response::new(ListWarningsResponse::default()))
     }
 
     async fn who_has(
