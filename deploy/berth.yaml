@@ -3,7 +3,7 @@
 #   kubectl apply --filename berth.yaml
 #
 # With this file Berth takes ALL new pods, also from a running network. To run beside one, or for any other setting, use
-# `helm template` with the chart. docs/kubernetes.md is the manual.
+# `helm template` with the chart. docs/start/kubernetes.md is the manual.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -2934,13 +2934,13 @@ spec:
     - expression: variables.isAllowed || !variables.isCurrent || !(variables.isChartTooOld || variables.isImageTooOld || variables.isRepeated)
       messageExpression: >-
         'this release of Berth cannot read the data, which have cluster version ' + string(variables.needed) + (
-          request.resource.resource != 'statefulsets' ? '. Keep the newer release; see "Go back" in docs/upgrades.md' :
+          request.resource.resource != 'statefulsets' ? '. Keep the newer release; see "Go back" in docs/operate/upgrades.md' :
           '. The servers keep running. Other objects may have changed, so apply the newer release again: with Helm, run ' +
           '`helm rollback berth REVISION --namespace berth` with the last revision in `helm history` that did not fail ' +
           '(Helm 3 may need this twice). ' +
           'The only way back is to restore a backup from before the upgrade, which loses all later changes. For that, run ' +
           '`kubectl --namespace berth annotate configmap berth-version berth.io/allow-rollback=true`, ' +
-          'and follow "Go back by a backup" in docs/upgrades.md')
+          'and follow "Go back by a backup" in docs/operate/upgrades.md')
 ---
 # The operator replaces a released volume to give its folder to another claim. Its role cannot name such volumes, so this does.
 apiVersion: admissionregistration.k8s.io/v1

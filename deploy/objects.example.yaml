@@ -1,4 +1,4 @@
-# One object of each kind; docs/objects.md is the manual. The claims need the namespace shop.
+# One object of each kind; docs/addresses/objects.md is the manual. The claims need the namespace shop.
 apiVersion: berth.io/v1beta1
 kind: VSwitch
 metadata: {name: storage}

@@ -5,7 +5,7 @@
 # For agents with DataPath V2 or without kube-proxy, set BERTH_SERVICES=true, and let the ClusterRole list and watch services and endpointslices.
 #
 # Before: set the image, BERTH_ENDPOINTS, and BERTH_CLUSTER if the nodes' CNI configuration names a cluster; and give
-# it a certificate that names operator/NAME (docs/operations.md, "Certificates", makes these files):
+# it a certificate that names operator/NAME (docs/operate/servers.md, "Certificates", makes these files):
 #   kubectl --namespace kube-system create secret generic berth-operator-tls \
 #     --from-file=ca.pem=client-ca.pem --from-file=cert.pem=operator.pem --from-file=key.pem=operator.key
 apiVersion: v1

@@ -1,4 +1,4 @@
-# Only the image is required, and on Alibaba Cloud `cloud.vSwitches`. See ../docs/kubernetes.md for the manual.
+# Only the image is required, and on Alibaba Cloud `cloud.vSwitches`. See ../docs/start/kubernetes.md for the manual.
 
 # Settings for the subnet that Berth chooses. It takes any key of an entry of `subnets`, and every other decision stays automatic.
 #   defaultSubnet: {cidr: 10.200.0.0/16, fencing: Lease}
@@ -13,11 +13,11 @@ defaultSubnet: {}
 #       name: pods                 # the default; must be unique
 #       zone: default              # `default` spans all zones; otherwise a value of the node label topology.kubernetes.io/zone
 #       exclude: [10.144.0.9-20]   # never assigned
-#       fencing: Overlay           # the default of a new subnet; or Manual, or Lease (../docs/fencing.md)
+#       fencing: Overlay           # the default of a new subnet; or Manual, or Lease (../docs/addresses/fencing.md)
 #       namespaces: [shop, bank]   # only their pods get its addresses; default: all
 #       cooling: 30s               # the default; how long a released address stays unused
 #       masqueradeExempt: [10.0.0.0/8]   # these destinations see the pods' own addresses
-#     - cidr: 198.51.100.128/28    # for pods that hosts outside the cluster know by their addresses (../docs/allowlist.md)
+#     - cidr: 198.51.100.128/28    # for pods that hosts outside the cluster know by their addresses (../docs/outside/allowlist.md)
 #       name: office
 #       autoAssign: false          # only pods that name it get its addresses; the default for an announced range
 #       announce: link             # none (the default), link or bgp
@@ -41,10 +41,10 @@ network:
   #   direct    like overlay, but with plain routes between nodes on the same layer 2 network
   #   routed    no tunnel: all nodes and pods are on the same layer 2 network
   #   bridge    the CNI project's bridge plugin, with the bridge berth0
-  #   secondary another plugin provides the pod network; Berth only assigns addresses on Multus networks, and `subnets` may be empty (../docs/multus.md)
+  #   secondary another plugin provides the pod network; Berth only assigns addresses on Multus networks, and `subnets` may be empty (../docs/addresses/multus.md)
   # Empty: a new cluster gets the overlay, and an existing one keeps its current mode.
   mode: ""
-  # Run beside the cluster's present pod network, such as Flannel or Calico, in overlay or direct mode (../docs/existing-cluster.md).
+  # Run beside the cluster's present pod network, such as Flannel or Calico, in overlay or direct mode (../docs/start/existing-cluster.md).
   #   beside:
   #     cidrs: [10.244.0.0/16]     # the other network's pod ranges, in both families; `subnets` must not overlap them
   #     serve: chosen              # the new pods that Berth serves: none, chosen (the default) or all
@@ -52,16 +52,16 @@ network:
   #     optInNamespaces: ["*"]     # their pods are chosen by Berth's annotations, and so can leave the other network's own policies
   # Empty: an existing cluster keeps its setting. When the other network is gone, end it with {cidrs: none, serve: all}.
   beside: {}
-  # NetworkPolicies (../docs/network-policy.md): enforce, audit (report what would be denied) or off.
+  # NetworkPolicies (../docs/network/network-policy.md): enforce, audit (report what would be denied) or off.
   # Empty: a new cluster enforces, and an existing one keeps its current setting. An upgrade never turns enforcement on.
   policy: ""
-  # Whether eBPF forwards pods' packets, translates Services and enforces policies (../docs/datapath-v2.md):
+  # Whether eBPF forwards pods' packets, translates Services and enforces policies (../docs/network/data-paths.md#datapath-v2):
   #   auto      as far as that is safe on each node
   #   v2        the same, but a node that cannot is an error
   #   v1        no: kernel routes and nftables only
   # Empty: a new cluster gets auto, and an existing one keeps its data path.
   dataPath: ""
-  # Whether Berth translates all calls to Services, as kube-proxy does (../docs/without-kube-proxy.md):
+  # Whether Berth translates all calls to Services, as kube-proxy does (../docs/network/services.md#run-without-kube-proxy):
   #   auto      on each node that has no kube-proxy
   #   on        also beside kube-proxy, for moving a running cluster
   #   off       never, for example because another network replaces kube-proxy
@@ -71,22 +71,22 @@ network:
   cgroup: ""
   # Whether traffic that leaves the cluster gets the node's address as its source. Default: true in overlay, direct and routed mode.
   #   masquerade: false
-  # For nodes that run a routing daemon: an unused kernel table into which the agents write the routes to announce (../docs/bgp.md).
+  # For nodes that run a routing daemon: an unused kernel table into which the agents write the routes to announce (../docs/outside/bgp.md).
   #   bgp: {routeTable: 200}
-  # Whether nodes ping their routers from announced addresses, to find out whether those are reached (../docs/outside.md). Default: true.
+  # Whether nodes ping their routers from announced addresses, to find out whether those are reached (../docs/outside/details.md). Default: true.
   #   probeAnnounced: false
   # MTU of the pods' interfaces. Default: the uplink's MTU minus the tunnel overhead.
   #   mtu: 1400
   # UDP port of the VXLAN tunnel. Default: 4789. All nodes must use the same port, so traffic between them is interrupted while a change rolls out.
   #   vxlanPort: 8472
-  # Honour the static-address annotations of Calico, kube-ovn, Spiderpool and Terway (../docs/reference/claims.md).
+  # Honour the static-address annotations of Calico, kube-ovn, Spiderpool and Terway (../docs/addresses/static-addresses.md).
   #   peerAnnotations: true
   # Name of the CNI network.
   name: pods
   # File name of the CNI configuration. It must sort before every other plugin's file.
   # Beside a network whose file sorts before this default, such as minikube's, the nodes use 00-berth.conflist.
   file: 10-berth.conflist
-  # If `mode` is set: extra settings for its CNI plugin, such as {uplink: eth1}; ../docs/reference/node-network.md lists those of berth-cni.
+  # If `mode` is set: extra settings for its CNI plugin, such as {uplink: eth1}; ../docs/network/node.md lists those of berth-cni.
   # If `mode` is empty: a main plugin of your choice, such as {type: macvlan, master: eth1}. The default type is bridge.
   plugin: {}
   # Pods' routes. Default: a default route for each address family that the pod has.
@@ -108,7 +108,7 @@ tolerations: []
 # SELinux options of the pods that write to host directories. Default: {type: spc_t, level: s0}
 seLinuxOptions: {}
 
-# Pods on ENIs of Alibaba Cloud (../docs/alibaba.md). Without credentials here, the servers use their instances' RAM role.
+# Pods on ENIs of Alibaba Cloud (../docs/start/alibaba.md). Without credentials here, the servers use their instances' RAM role.
 cloud:
   # The ids of the pods' vSwitches, at least one in each zone that has nodes. Set these in place of `subnets`.
   vSwitches: []
@@ -135,7 +135,7 @@ cloud:
   # RRSA: assume that role as the service account berth. acs:ram::ACCOUNT:oidc-provider/ack-rrsa-CLUSTER
   oidcProviderArn: ""
 
-# With a cloud: place pods only on nodes whose ENIs and vSwitches can serve them (../docs/scheduling.md). The API server must reach the
+# With a cloud: place pods only on nodes whose ENIs and vSwitches can serve them (../docs/cloud/alibaba-enis.md#scheduling). The API server must reach the
 # operator's port 7405. Unset: a new cluster has it, and an existing one keeps its current setting. An upgrade never turns it on.
 #   scheduling: {enabled: true}
 scheduling: {}
@@ -161,19 +161,19 @@ server:
   nodeSelector: {}
   # StorageClass for the servers' data. Empty: use hostPath, and copy a server's data when its node is drained or deleted.
   # Your storage driver must work without the pod network, because the servers start first.
-  # An upgrade cannot change these three values (../docs/upgrades.md#change-the-servers-volumes).
+  # An upgrade cannot change these three values (../docs/operate/upgrades.md#change-the-servers-volumes).
   storageClass: ""
   hostPath: /var/lib/berth
   size: 10Gi
   # Installs an admission policy that holds a rollout while another server is not ready, or if it changes the servers' nodes.
   rolloutGuard: true
-  # Whether the operator rebuilds the cluster after a majority of the servers have lost their Nodes or disks (../docs/node-pools.md).
+  # Whether the operator rebuilds the cluster after a majority of the servers have lost their Nodes or disks (../docs/operate/recovery.md).
   autoRebuild: true
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 2Gi}
 
-# Each server backs itself up, and `kubectl berth restore` restores the newest backup; see ../docs/recovery.md.
+# Each server backs itself up, and `kubectl berth restore` restores the newest backup; see ../docs/operate/recovery.md.
 backup:
   enabled: true
   intervalSeconds: 21600
@@ -188,7 +188,7 @@ backup:
     endpoint: ""                   # https://HOST; default: AWS
     region: ""                     # default: us-east-1
 
-# Who calls whom, for `berthctl flows`, `enrich` and `whohas` (../docs/flows.md).
+# Who calls whom, for `berthctl flows`, `enrich` and `whohas` (../docs/network/flows.md).
 flows:
   # Whether the nodes record it. Default: a new cluster does, and an existing one keeps its setting.
   #   enabled: false
@@ -200,7 +200,7 @@ flows:
 agent:
   # Name of a copy of Terway's ConfigMap eni-config in this namespace.
   eniConfig: ""
-  # Where a node reads a new pod's labels (../docs/network-policy.md#new-pods): runtime, or api-server, which lets it read every pod.
+  # Where a node reads a new pod's labels (../docs/network/network-policy.md#new-pods): runtime, or api-server, which lets it read every pod.
   # Empty: runtime, unless Helm sees a node with CRI-O, Docker or a containerd before 1.6.9.
   podSource: ""
   resources:
@@ -213,19 +213,19 @@ operator:
   cluster: default
   # Set to NAME to sign with your own CAs in the TLS Secrets NAME-client and NAME-peer, for example from cert-manager. Empty: Berth creates its own.
   authoritySecrets: ""
-  # Evict a new pod that started too early to get its static address (../docs/reference/claims.md#pods-that-start-too-early).
+  # Evict a new pod that started too early to get its static address (../docs/addresses/objects.md#pods-that-start-too-early).
   evictEarlyPods: true
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 1Gi}
 
-# Whether Kubernetes' roles view and edit cover IPClaims and their templates, and can read IPQuotas (../docs/tenants.md).
+# Whether Kubernetes' roles view and edit cover IPClaims and their templates, and can read IPQuotas (../docs/addresses/tenants.md).
 # Unset: yes on a new install with Helm. An upgrade, Argo CD and `helm template` add only the right to read.
 teamRoles: null
 
-# ServiceAccounts, as NAMESPACE/NAME, whose pods get certificates with `berth-operator credentials` (../docs/security.md).
+# ServiceAccounts, as NAMESPACE/NAME, whose pods get certificates with `berth-operator credentials` (../docs/operate/security.md).
 clients:
-  # Each pod may act for the node that it runs on (../docs/shim.md).
+  # Each pod may act for the node that it runs on (../docs/use/shim.md).
   shims: []
   # They may read, and change nothing.
   observers: []

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Promise: a network that appears in Berth's range fails `check`, and deploy/docs/change-range.md moves the pods away without losing a call.
+# Promise: a network that appears in Berth's range fails `check`, and deploy/docs/network/change-range.md moves the pods away without losing a call.
 #
 # change-range.sh FOLDER [automatic|subnets], with the programs in this folder. The second argument says how Berth is installed.
 set -euo pipefail

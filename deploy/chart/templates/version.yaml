@@ -89,13 +89,13 @@ spec:
     - expression: variables.isAllowed || !variables.isCurrent || !(variables.isChartTooOld || variables.isImageTooOld)
       messageExpression: >-
         'this release of Berth cannot read the data, which have cluster version ' + string(variables.needed) + (
-          request.resource.resource != 'statefulsets' ? '. Keep the newer release; see "Go back" in docs/upgrades.md' :
+          request.resource.resource != 'statefulsets' ? '. Keep the newer release; see "Go back" in docs/operate/upgrades.md' :
           '. The servers keep running. Other objects may have changed, so apply the newer release again: with Helm, run ' +
           '`helm rollback {{ .Release.Name }} REVISION --namespace {{ $namespace }}` with the last revision in `helm history` that did not fail ' +
           '(Helm 3 may need this twice). ' +
           'The only way back is to restore a backup from before the upgrade, which loses all later changes. For that, run ' +
           '`kubectl --namespace {{ $namespace }} annotate configmap berth-version berth.io/allow-rollback=true`, ' +
-          'and follow "Go back by a backup" in docs/upgrades.md')
+          'and follow "Go back by a backup" in docs/operate/upgrades.md')
 ---
 apiVersion: {{ $api }}
 kind: ValidatingAdmissionPolicyBinding

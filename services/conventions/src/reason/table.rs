@@ -310,7 +310,7 @@ reasons! {
             "admit the pods' subnets in that firewall";
         KernelSupport(Node: Error) alert "BerthNetworkBroken",
             "the node's kernel lacks a feature, which the message names",
-            "load its module, or use a kernel with [these options](platforms.md#kernel-options)";
+            "load its module, or use a kernel with [these options](../operate/kernel.md)";
         WrongUplink(Node: Error) alert "BerthNetworkBroken",
             "two nodes have the same address, as on VirtualBox's NAT link",
             "name the right address with the agent's `--node-ip`";
@@ -328,7 +328,7 @@ reasons! {
             "look for another program's routes and rules";
         SubnetClash(Node: Error) alert "BerthNetworkBroken",
             "the node has a route to other hosts, or a name server, inside one of Berth's subnets",
-            "remove the route if it is outdated, or [move the pods to another range](../change-range.md)";
+            "remove the route if it is outdated, or [move the pods to another range](../network/change-range.md)";
         NoClusterState(Node: Error) alert "BerthNetworkBroken",
             "the node's routes, policies or Services are too old",
             "check that berth-operator runs, and that the node reaches the servers";
@@ -563,7 +563,7 @@ reasons! {
             "correct the value that the message names, and run `helm upgrade`";
         WebhookBlocksStart(Operator: Error) alert "BerthCheckFails",
             "an admission webhook fails closed for what Berth writes, and needs Berth's network itself",
-            "add [the exemption](../troubleshooting.md#admission-webhooks) that the message has";
+            "add [the exemption](../operate/troubleshooting.md#admission-webhooks) that the message has";
         WebhookMayBlockStart(Operator: Warning) alert "",
             "the same, unless one of the webhook's `matchConditions` spares Berth, which Berth cannot tell",
             "add the exemption, or acknowledge the finding";
@@ -572,16 +572,16 @@ reasons! {
             "remove the cause that the message names, or see berth-operator's log";
         ServersWaiting(Operator: Warning) alert "",
             "a server does not run or cannot get new settings, or a rebuild waits for a node",
-            "run [the command that the message names](../recovery.md#find-out-what-the-servers-wait-for)";
+            "run [the command that the message names](../operate/recovery.md#find-out-what-the-servers-wait-for)";
         OtherLedgerFound(Operator: Error) alert "BerthCheckFails",
             "a node has the ledger of an earlier installation, or a node that may not run servers has a newer cluster",
-            "[continue with it, or dismiss it](../recovery.md#an-earlier-ledger-is-found)";
+            "[continue with it, or dismiss it](../operate/recovery.md#an-earlier-ledger-is-found)";
         LedgerCopyStale(Operator: Warning) alert "",
             "Kubernetes' copy of the claims and settings is out of date",
-            "see [the copy in Kubernetes](../node-pools.md#the-copy-in-kubernetes)";
+            "see [the copy in Kubernetes](../operate/recovery.md#the-copy-in-kubernetes)";
         LedgerCopyTooLarge(Operator: Warning) alert "",
             "the claims and settings do not fit into Kubernetes' copy",
-            "see [the copy in Kubernetes](../node-pools.md#the-copy-in-kubernetes)";
+            "see [the copy in Kubernetes](../operate/recovery.md#the-copy-in-kubernetes)";
     }
     "Scheduling (only as events)" {
         NoNewPods(Node: Warning) alert "",

@@ -9,7 +9,7 @@ const ALERTS: &str = "deploy/chart/alerts.yaml";
 const HEAD: &str = "\
 # Findings
 
-An error fails `berthctl check`. [Monitoring](../monitoring.md#findings) explains the severities, and how to acknowledge a finding.
+An error fails `berthctl check`. [Monitoring](../operate/monitoring.md#findings) explains the severities, and how to acknowledge a finding.
 Each finding's message has the remedy for its own case. An error fires the alert BerthCheckFails, unless its row names another.
 ";
 

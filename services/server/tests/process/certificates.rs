@@ -39,7 +39,7 @@ fn is_refused_before_the_deadline(error: &Error, cause: &str) {
 fn of_the_manual(begin: &str) -> String {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../deploy/docs/operations.md"
+        "/../../deploy/docs/operate/servers.md"
     );
     let manual = fs::read_to_string(path).expect("the manual");
     let blocks = manual

@@ -1,4 +1,4 @@
-//! The differences that deploy/docs/datapath-v2.md lists. Nothing else may be tolerated here.
+//! The differences that deploy/docs/network/data-paths.md#datapath-v2 lists. Nothing else may be tolerated here.
 
 use crate::program::{CALLERS_PORT, Seen};
 use crate::sequence::{CALLS_PER_ROUND, Call, Event, Sequence, Target, events};

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use crate::faults::is_reported;
 use crate::overlay::two_pods;
 
-const MANUAL: &str = include_str!("../../../../deploy/docs/data-path.md");
+const MANUAL: &str = include_str!("../../../../deploy/docs/network/data-paths.md");
 const BUS: &str = r#"<busconfig><listen>unix:path=FOLDER/bus</listen><policy context="default">
     <allow user="*"/><allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>"#;
 

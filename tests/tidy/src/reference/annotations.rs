@@ -13,7 +13,7 @@ const HEAD: &str = "\
 
 ## On pods
 
-[Claims, templates and rules](../claims.md) explains how to use them. `berthctl check` reports a pod's unknown `berth.io/` annotations.
+[Claims, templates and rules](../addresses/static-addresses.md) explains how to use them. `berthctl check` reports a pod's unknown `berth.io/` annotations.
 ";
 
 const OTHERS: &str = "

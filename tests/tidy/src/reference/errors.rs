@@ -6,7 +6,7 @@ use crate::tree::Tree;
 const HEAD: &str = "\
 # Error codes
 
-Every error has a message for people and a code for programs. [Another page](symptoms.md) goes by symptom, and explains
+Every error has a message for people and a code for programs. [Another page](../operate/troubleshooting.md) goes by symptom, and explains
 the reasons of Kubernetes events.
 
 ## CNI codes
@@ -19,7 +19,7 @@ const API: &str = "
 ## API codes
 
 The `code` of a `berth.v1.Refusal`; the .proto files prefix each name with `REFUSAL_CODE_`. Refusals reach callers
-[over gRPC](limits.md#calls) and [over HTTP](../console.md#http-api).
+[over gRPC](../operate/limits.md#calls) and [over HTTP](../use/console.md#http-api).
 ";
 
 pub fn page(tree: &Tree) -> Generated {

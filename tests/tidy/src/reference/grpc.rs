@@ -17,7 +17,7 @@ const INTERNAL: [&str; 4] = [
 const HEAD: &str = "\
 # gRPC API for shims
 
-The calls that a CNI shim needs, in the package `berth.v1`. [Write your own shim](../shim.md) says how to use them.
+The calls that a CNI shim needs, in the package `berth.v1`. [Write your own shim](../use/shim.md) says how to use them.
 A field that is left out is the same as an empty one, 0 or false. [The .proto files](../../../proto/berth/v1) also have
 the calls and fields that only Berth's own programs use.
 

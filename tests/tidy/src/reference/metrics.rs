@@ -17,7 +17,7 @@ const METHODS: [(&str, &str, &str); 6] = [
 const HEAD: &str = "\
 # Metrics
 
-[Monitoring](../monitoring.md) says how to scrape them, and has the alerts. A metric with labels appears with its first series.
+[Monitoring](../operate/monitoring.md) says how to scrape them, and has the alerts. A metric with labels appears with its first series.
 ";
 
 pub fn page(tree: &Tree) -> Generated {

@@ -8,7 +8,7 @@ use crate::tree::Tree;
 const VALUES: &str = "\
 # Chart values
 
-No value is required, unless your image has another name. [Installation details](installation.md#other-clusters)
+No value is required, unless your image has another name. [Installation details](../operate/installation.md#other-clusters)
 says what to set for which cluster, and [values.yaml](../../chart/values.yaml) has examples. Helm refuses a key that the
 chart does not know.
 ";
@@ -16,8 +16,8 @@ chart does not know.
 const OBJECTS: &str = "\
 # Objects
 
-The kinds of `berth.io/v1beta1`. [Configuration as objects](../objects.md) explains them, and each has
-[the condition `Ready`](claims.md#the-condition-ready). A *label selector* has Kubernetes' usual `matchLabels` and
+The kinds of `berth.io/v1beta1`. [Configuration as objects](../addresses/objects.md) explains them, and each has
+[the condition `Ready`](../addresses/objects.md#the-condition-ready). A *label selector* has Kubernetes' usual `matchLabels` and
 `matchExpressions`, with the operators `In`, `NotIn`, `Exists` and `DoesNotExist`.
 ";
 

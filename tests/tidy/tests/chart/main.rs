@@ -25,7 +25,7 @@ const HEAD: &str = "\
 #   kubectl apply --filename berth.yaml
 #
 # With this file Berth takes ALL new pods, also from a running network. To run beside one, or for any other setting, use
-# `helm template` with the chart. docs/kubernetes.md is the manual.
+# `helm template` with the chart. docs/start/kubernetes.md is the manual.
 apiVersion: v1
 kind: Namespace
 metadata:

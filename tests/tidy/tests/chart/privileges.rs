@@ -132,7 +132,7 @@ fn manifests() -> [String; 3] {
 /// Promise: the page omits no right, and names none that the chart lacks. One more verb is noticed (control).
 #[test]
 fn the_manual_lists_the_charts_rights() {
-    let page = fs::read_to_string(deploy().join("docs/reference/rights.md")).expect("readable");
+    let page = fs::read_to_string(deploy().join("docs/operate/rights.md")).expect("readable");
     let documented = documented(&page);
     let manifests = manifests();
     let all: Rights = manifests.iter().flat_map(|one| granted(one)).collect();

@@ -136,7 +136,11 @@ fn the_readmes_examples_work() {
 #[ignore = "needs root, grpcurl and jq"]
 fn the_guides_server_is_ready_for_the_shims_example() {
     let example = examples().remove(0);
-    let guide = blocks("deploy/docs/getting-started.md", "Start a server", "sh");
+    let guide = blocks(
+        "deploy/docs/start/getting-started.md",
+        "Start a server",
+        "sh",
+    );
     let control = format!("if {}; then exit 1; fi", example.command);
     let lines = ["start_empty_server", &control, &guide[1], &example.command];
     let output = printed(&paste("guide", &lines));
@@ -163,7 +167,7 @@ fn the_go_client_works() {
         .current_dir(format!("{ROOT}/deploy/shim/go"))
         .output();
     printed(&downloaded.expect("go starts"));
-    let commands = blocks("deploy/docs/shim.md", "Call it from Go", "sh").concat();
+    let commands = blocks("deploy/docs/use/shim.md", "Call it from Go", "sh").concat();
     let lines = [
         &start_command(),
         &commands,

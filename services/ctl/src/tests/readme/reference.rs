@@ -49,7 +49,7 @@ const GUIDES: &[(&str, &str)] = &[
 const HEAD: &str = "\
 # Commands
 
-Every command of `berthctl`, which is also `kubectl berth`. [Using berthctl](../berthctl.md) explains formats, filters
+Every command of `berthctl`, which is also `kubectl berth`. [Using berthctl](../use/berthctl.md) explains formats, filters
 and contexts. A command's `--help` may have more examples. For the other programs, see `berth-agent --help`,
 `berth-operator --help` and [berthd's sample configuration](../../../services/server/config.example.toml).
 ";

@@ -141,7 +141,7 @@ fn check_neighbours(cluster: &Cluster) -> Result<(), UndecidedReason> {
     // Terway could otherwise be mistaken for Cilium.
     if has_plugin("terway") || has_container("terway") {
         return Err(UndecidedReason::Neighbour(
-            "the cluster has Terway, which Berth can replace but cannot run beside. Follow deploy/docs/terway.md, which keeps the \
+            "the cluster has Terway, which Berth can replace but cannot run beside. Follow deploy/docs/migrate/terway.md, which keeps the \
              pods' addresses"
                 .into(),
         ));
@@ -156,7 +156,7 @@ fn check_neighbours(cluster: &Cluster) -> Result<(), UndecidedReason> {
     if cluster.has_felix_ebpf || cluster.daemon_sets.iter().any(neighbours::is_calico_ebpf) {
         return Err(UndecidedReason::Unsure(
             "Calico runs in its eBPF mode, in which it replaces kube-proxy and its Services may not cover Berth's pods. Berth is \
-             untested beside that mode; deploy/docs/existing-cluster.md says what it needs"
+             untested beside that mode; deploy/docs/start/existing-cluster.md says what it needs"
                 .into(),
         ));
     }
@@ -190,7 +190,7 @@ fn check_cloud(cluster: &Cluster) -> Result<(), UndecidedReason> {
     }
     Err(UndecidedReason::Neighbour(
         "the nodes run on Alibaba Cloud, where a managed (ACK) API server cannot reach pods on an overlay, so that webhooks and \
-         metrics-server would fail. Follow deploy/docs/alibaba.md, which puts pods on ENIs with the Helm value cloud.vSwitches. If you \
+         metrics-server would fail. Follow deploy/docs/start/alibaba.md, which puts pods on ENIs with the Helm value cloud.vSwitches. If you \
          run the control plane yourself and want the overlay, set subnets[0].cidr to a free range, and remove any defaultSubnet from your values"
             .into(),
     ))

@@ -1,4 +1,4 @@
-//! The differences from kube-proxy that deploy/docs/reference/service-table.md lists. Nothing else
+//! The differences from kube-proxy that deploy/docs/network/services.md#the-service-table lists. Nothing else
 //! may be tolerated here. All of them concern how a call fails.
 
 use super::calls::Outcome::{NotPermitted, Refused, Silent};

@@ -16,7 +16,7 @@ use berth_cni_tests::paths::{POD_CIDRS, World, addresses};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use serde_json::Value;
 
-const MANUAL: &str = include_str!("../../../../../deploy/docs/bgp.md");
+const MANUAL: &str = include_str!("../../../../../deploy/docs/outside/bgp.md");
 
 /// Nodes whose pods are announced, and their router.
 struct Site {

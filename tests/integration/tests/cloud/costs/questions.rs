@@ -83,7 +83,7 @@ pub const INDEXED: &[&str] = &[
     "vswitch show lan",
 ];
 
-/// The questions that must read everything of some kind. deploy/docs/reference/limits.md lists them
+/// The questions that must read everything of some kind. deploy/docs/operate/limits.md lists them
 /// for users.
 pub const READ_EVERYTHING: &[&str] = &[
     // Any part of any text can match, which no index of names can find.
