@@ -510,12 +510,12 @@ fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), Stri
 }
 
 fn record_failed_call(session: &Session, error: &Error, now_ms: u64) {
-    if berth_client::says_revoked(&error.to_string()) {
+    if error.is_revoked() {
         // Treat a revoked certificate as a refusal, not as an outage. In an outage, the agent would
         // assign its pre-allocated addresses by itself. But this node may have been removed, and
         // those addresses given to another node.
         return session.state.send_modify(|session| {
-            if !session.last_error().is_some_and(berth_client::says_revoked) {
+            if session.last_error() != Some(&error.to_string()) {
                 warn!(%error, "this node's certificate is revoked; running pods keep running, but new pods get no address. Give the node \
                     a new certificate, or see `berthctl identity list` and `berthctl identity restore`");
             }

@@ -4,7 +4,7 @@
 mod plan;
 mod verdict;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use crate::error::{Attempt, Error};
 use crate::ledger::{self, REPLACED_FIELD};
 use crate::methods::Carried;
 use crate::route::{Connection, Failure, Route};
+use crate::trust::Distrust;
 use plan::Plan;
 use verdict::{Verdict, classify};
 
@@ -47,8 +48,9 @@ struct Call<'a, Q, S, F, M> {
     running: FuturesUnordered<Pin<Box<dyn Future<Output = Event<S>> + Send>>>,
     /// The last failure of each endpoint, by its index in `routes`.
     failures: BTreeMap<usize, String>,
-    /// The indexes of the endpoints where one side rejected the other's TLS certificate.
-    distrusted: BTreeSet<usize>,
+    /// The indexes of the endpoints where one side rejected the other's TLS certificate, each
+    /// with true if ours was rejected as revoked.
+    distrusted: BTreeMap<usize, bool>,
     temporary_refusal: Option<Box<Refusal>>,
     sent: bool,
     answer: std::marker::PhantomData<fn() -> F>,
@@ -98,7 +100,7 @@ where
         routes,
         running: FuturesUnordered::new(),
         failures: BTreeMap::new(),
-        distrusted: BTreeSet::new(),
+        distrusted: BTreeMap::new(),
         temporary_refusal: None,
         sent: false,
         answer: std::marker::PhantomData,
@@ -195,14 +197,10 @@ where
                 self.dialled(at, connection);
                 None
             }
-            Event::Dialled(at, Err(failure)) => {
-                let Failure {
-                    reason,
-                    is_distrust,
-                } = failure;
-                if is_distrust {
-                    return self.distrust(at, reason).map(Err);
-                }
+            Event::Dialled(at, Err(Failure::Distrust(distrust))) => {
+                self.distrust(at, distrust).map(Err)
+            }
+            Event::Dialled(at, Err(Failure::Unreachable(reason))) => {
                 self.distrusted.remove(&at);
                 self.failures.insert(at, reason);
                 self.plan.failed(at, Instant::now());
@@ -285,9 +283,9 @@ where
                 self.failures.insert(at, reason);
                 self.plan.failed(at, now);
             }
-            Verdict::Distrust(reason) => {
+            Verdict::Distrust(distrust) => {
                 self.routes[at].forget(connection);
-                return self.distrust(at, reason);
+                return self.distrust(at, distrust);
             }
             Verdict::TooLate => {
                 self.failures.insert(at, "did not answer in time".into());
@@ -299,9 +297,9 @@ where
 
     /// Records that one side rejected the other's certificate. Another server may still work, so
     /// this returns an error only once every endpoint has failed in this way.
-    fn distrust(&mut self, at: usize, reason: String) -> Option<Error> {
-        self.failures.insert(at, reason);
-        self.distrusted.insert(at);
+    fn distrust(&mut self, at: usize, distrust: Distrust) -> Option<Error> {
+        self.failures.insert(at, distrust.reason);
+        self.distrusted.insert(at, distrust.is_revoked);
         self.plan.failed(at, Instant::now());
         (self.distrusted.len() == self.routes.len()).then(|| Error::Distrusted {
             attempts: self.attempts(),
@@ -340,7 +338,12 @@ where
                 None => self.plan.describe_pending(at)?.to_owned(),
             };
             let endpoint = route.name().to_owned();
-            Some(Attempt { endpoint, failure })
+            let is_revoked = self.distrusted.get(&at) == Some(&true);
+            Some(Attempt {
+                endpoint,
+                failure,
+                is_revoked,
+            })
         };
         self.routes.iter().enumerate().filter_map(attempt).collect()
     }

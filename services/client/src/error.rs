@@ -72,6 +72,8 @@ pub struct Attempt {
     pub endpoint: String,
     /// A description of the failure, such as "connection refused" or "is not the leader".
     pub failure: String,
+    /// True if the server rejected our certificate as revoked.
+    pub is_revoked: bool,
 }
 
 struct Listed<'a>(&'a [Attempt]);
@@ -86,6 +88,18 @@ impl Error {
             Self::Refused(refusal) => Some(refusal),
             Self::DeadlineExceeded { refusal, .. } => refusal.as_deref(),
             _ => None,
+        }
+    }
+
+    /// Returns true if a server rejected our own certificate as revoked.
+    pub fn is_revoked(&self) -> bool {
+        match self {
+            Self::Unreachable { attempts }
+            | Self::Distrusted { attempts }
+            | Self::DeadlineExceeded { attempts, .. } => {
+                attempts.iter().any(|attempt| attempt.is_revoked)
+            }
+            _ => false,
         }
     }
 

@@ -48,7 +48,7 @@ pub use authorities::{Authorities, PeerCertificate};
 mod verifier;
 
 mod trust;
-pub use trust::{chain, explain_tls_failure, says_revoked};
+pub use trust::{chain, explain_tls_failure};
 
 mod error;
 pub use error::{Attempt, Error};

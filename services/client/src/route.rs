@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Mutex;
 
-use crate::trust::{chain, explain_tls_failure};
+use crate::trust::{Distrust, chain};
 use crate::{Certificates, Channel, Error, HostsFile, Pem, channel};
 
 pub(crate) struct Route {
@@ -37,11 +37,9 @@ pub(crate) struct Connection {
 }
 
 /// The reason why a connection could not be opened.
-pub(crate) struct Failure {
-    pub(crate) reason: String,
-    /// True if one side rejected the other's certificate. Retrying cannot help until a certificate
-    /// is renewed.
-    pub(crate) is_distrust: bool,
+pub(crate) enum Failure {
+    Unreachable(String),
+    Distrust(Distrust),
 }
 
 // === impl Route ===
@@ -135,13 +133,9 @@ impl Route {
         let files = self.certificates.clone();
         let channel = Channel::connect_by(&self.hosts, &self.endpoint, pem.as_deref(), files)
             .await
-            .map_err(|error| {
-                let distrust = explain_tls_failure(&*error, self.own_file());
-                Failure {
-                    is_distrust: distrust.is_some(),
-                    reason: distrust
-                        .unwrap_or_else(|| format!("cannot be reached: {}", chain(&*error))),
-                }
+            .map_err(|error| match Distrust::of(&*error, self.own_file()) {
+                Some(distrust) => Failure::Distrust(distrust),
+                None => Failure::Unreachable(format!("cannot be reached: {}", chain(&*error))),
             })?;
         *made += 1;
         let fresh = Connection {
@@ -159,13 +153,13 @@ impl Route {
         let Some(certificates) = &self.certificates else {
             return Ok(None);
         };
-        let distrust = |reason| Failure {
-            reason,
-            is_distrust: true,
-        };
         let pem = certificates.current();
-        pem.check_time()
-            .map_err(|reason| distrust(format!("was not contacted: {reason}")))?;
+        pem.check_time().map_err(|reason| {
+            Failure::Distrust(Distrust {
+                reason: format!("was not contacted: {reason}"),
+                is_revoked: false,
+            })
+        })?;
         Ok(Some(pem))
     }
 

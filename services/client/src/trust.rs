@@ -18,13 +18,25 @@ const ALERT: &str = "received fatal alert: ";
 /// an older HTTP version causes the same error.
 const ALERT_AS_FRAME: &str = "frame with invalid size";
 
-/// The part of our error message that shows that a server rejected our certificate as revoked.
-const REVOKED: &str = " as revoked: ";
+/// The TLS alert with which a server rejects a revoked certificate.
+const REVOKED_ALERT: &str = "CertificateRevoked";
 
-/// Returns true if an error message says that our own certificate is revoked. It takes text because
-/// the agent stores errors as text.
-pub fn says_revoked(error: &str) -> bool {
-    error.contains(REVOKED)
+/// A TLS failure that retrying cannot mend until a certificate is replaced.
+#[derive(Debug)]
+pub(crate) struct Distrust {
+    pub(crate) reason: String,
+    /// True if the server rejected our certificate as revoked.
+    pub(crate) is_revoked: bool,
+}
+
+impl Distrust {
+    /// Returns `None` unless [`explain_tls_failure`] explains the error.
+    pub(crate) fn of(error: &(dyn Error + 'static), own: Option<&Path>) -> Option<Self> {
+        Some(Self {
+            reason: explain_tls_failure(error, own)?,
+            is_revoked: received_alert(&chain(error)) == Some(REVOKED_ALERT),
+        })
+    }
 }
 
 /// Returns an explanation if the error means that one side rejected the other's certificate, or
@@ -55,9 +67,13 @@ pub fn explain_tls_failure(error: &(dyn Error + 'static), own: Option<&Path>) ->
     if text.contains(ALERT_AS_FRAME) {
         return Some("does not accept unencrypted gRPC; if it uses TLS, use an https:// endpoint and a client certificate".to_owned());
     }
+    explain_alert(received_alert(&text)?, own)
+}
+
+/// Returns the name of the TLS alert that an error's text reports.
+fn received_alert(text: &str) -> Option<&str> {
     let (_, alert) = text.split_once(ALERT)?;
-    let word = alert.split(|c: char| !c.is_ascii_alphanumeric()).next()?;
-    explain_alert(word, own)
+    alert.split(|c: char| !c.is_ascii_alphanumeric()).next()
 }
 
 fn explain_server_certificate(why: &CertificateError) -> String {
@@ -98,8 +114,8 @@ fn explain_alert(alert: &str, own: Option<&Path>) -> Option<String> {
         "CertificateExpired" => {
             format!("rejected {own} as expired; renew it, or check both machines' clocks")
         }
-        "CertificateRevoked" => format!(
-            "rejected {own}{REVOKED}get a new one, or ask an administrator to check `berthctl identity list` and the CA's CRL"
+        REVOKED_ALERT => format!(
+            "rejected {own} as revoked: get a new one, or ask an administrator to check `berthctl identity list` and the CA's CRL"
         ),
         "UnknownCA" | "DecryptError" => {
             format!("rejected {own}; check that it trusts the CA that signed this certificate")

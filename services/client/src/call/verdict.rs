@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::Error;
 use crate::details::refusal;
-use crate::trust::{chain, explain_tls_failure};
+use crate::trust::{Distrust, chain};
 
 pub(super) enum Verdict {
     /// The error is the call's result, and retrying would not help.
@@ -28,7 +28,7 @@ pub(super) enum Verdict {
     /// effect.
     Broken(String),
     /// The server rejected our certificate, so the request had no effect.
-    Distrust(String),
+    Distrust(Distrust),
     /// The timeout that was sent with the request has expired.
     TooLate,
 }
@@ -72,11 +72,8 @@ fn classify_status(endpoint: &str, own: Option<&Path>, status: Status) -> Verdic
     }
     let from_beneath = status.source().is_some();
     if from_beneath || matches!(status.code(), Code::Unavailable | Code::Cancelled) {
-        if let Some(reason) = status
-            .source()
-            .and_then(|source| explain_tls_failure(source, own))
-        {
-            return Verdict::Distrust(reason);
+        if let Some(distrust) = status.source().and_then(|source| Distrust::of(source, own)) {
+            return Verdict::Distrust(distrust);
         }
         // Prefer the underlying error's message, which is shorter and more specific than that of
         // the status.

@@ -221,6 +221,7 @@ mod tests {
         let attempt = Attempt {
             endpoint: "http://10.0.0.1:7400".to_owned(),
             failure: "connection refused".to_owned(),
+            is_revoked: false,
         };
         let unreachable = Error::from(CallError::Unreachable {
             attempts: vec![attempt],

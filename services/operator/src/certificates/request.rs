@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use berth_client::{Client, Options, TlsFiles, request_id, says_revoked};
+use berth_client::{Client, Options, TlsFiles, request_id};
 use berth_proto::v1::StatusRequest;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{
@@ -155,10 +155,7 @@ impl ClientCertificate {
             ..StatusRequest::default()
         };
         let status = async { Client::new(options)?.status(request).await };
-        let reason = status
-            .await
-            .map_or_else(|error| error.to_string(), |status| status.reason);
-        says_revoked(&reason)
+        status.await.is_err_and(|error| error.is_revoked())
     }
 
     fn options(&self, probe: Probe<'_>) -> Options {

@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use crate::tls::{Authority, serial};
-use berth_client::{Client, Options, TlsFiles, says_revoked};
+use berth_client::{Client, Options, TlsFiles};
 use berth_proto::peer::v1::peer_client::PeerClient;
 use berth_proto::v1;
 use berth_proto::v1::facts_client::FactsClient;
@@ -138,7 +138,7 @@ impl Site {
         };
         let status = self.client(pair).status(request).await;
         status
-            .inspect_err(|error| assert!(says_revoked(&error.to_string()), "{error}"))
+            .inspect_err(|error| assert!(error.is_revoked(), "{error}"))
             .is_ok()
     }
 
@@ -297,9 +297,12 @@ async fn a_revoked_server_is_not_called() {
         .client(&site.issue("admin/eve"))
         .cluster_status(Default::default())
         .await;
-    let refused = asked.expect_err("revoked").to_string();
+    let refused = asked.expect_err("revoked");
     assert!(
-        refused.contains("presented a revoked certificate") && !says_revoked(&refused),
+        refused
+            .to_string()
+            .contains("presented a revoked certificate")
+            && !refused.is_revoked(),
         "{refused}"
     );
 }
