@@ -17,7 +17,7 @@ pub struct Frame {
     /// How the sender is: on every frame.
     #[prost(message, optional, tag = "6")]
     pub vitals: ::core::option::Option<Vitals>,
-    /// The cluster versions that the sender's program can apply, on the first frame; 0 = 1, the first release.
+    /// The cluster versions that the sender's program can apply, on the first frame.
     #[prost(uint32, tag = "8")]
     pub lowest_version: u32,
     #[prost(uint32, tag = "9")]

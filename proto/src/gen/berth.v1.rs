@@ -1119,7 +1119,7 @@ pub struct WatchNetworkRequest {
     pub origin: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub revision: u64,
-    /// The caller reads `ipv4_deltas`, so snapshots may use them.
+    /// Always true. Programs of 0.9.0 need it, and later ones ignore it.
     #[prost(bool, tag = "4")]
     pub accepts_ipv4_deltas: bool,
 }
@@ -1221,10 +1221,10 @@ pub struct NodeEndpoint {
     /// The UDP port of its overlay; 0 = the node has no overlay.
     #[prost(uint32, tag = "2")]
     pub vxlan_port: u32,
-    /// The networks of its cards, bonds and VLANs, as CIDRs. The servers keep the first 32, from cluster version 7 on.
+    /// The networks of its cards, bonds and VLANs, as CIDRs. The servers keep the first 32.
     #[prost(string, repeated, tag = "3")]
     pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The MACs of those links, as "02:00:00:00:00:07". The servers keep the first 32, from cluster version 8 on.
+    /// The MACs of those links, as "02:00:00:00:00:07". The servers keep the first 32.
     #[prost(string, repeated, tag = "4")]
     pub macs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// From the servers: if set, the MAC of the node's tunnel follows from its first address and this number. Of two nodes with one address,
@@ -1534,7 +1534,6 @@ pub struct EgressSpec {
     #[prost(uint32, tag = "3")]
     pub ports_per_node: u32,
     /// The addresses and CIDRs of hosts that never see the claim's addresses, even if `destinations` contains them.
-    /// Needs cluster version 12.
     #[prost(string, repeated, tag = "4")]
     pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -1630,7 +1629,7 @@ pub struct EgressAssignment {
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "4")]
     pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The blocks of all nodes, including those that are draining. An agent without `supports_many_blocks` gets one block for each node.
+    /// The blocks of all nodes, including those that are draining.
     #[prost(message, repeated, tag = "5")]
     pub blocks: ::prost::alloc::vec::Vec<PortBlock>,
     #[prost(message, repeated, tag = "6")]
@@ -1673,7 +1672,7 @@ pub struct SyncEgressRequest {
     /// The claims whose addresses it announces now.
     #[prost(string, repeated, tag = "6")]
     pub announcing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// True if the agent supports several blocks for one node, and `except`. Agents do from release 0.9.0 on.
+    /// Always true. Programs of 0.9.0 need it, and later ones ignore it.
     #[prost(bool, tag = "7")]
     pub supports_many_blocks: bool,
     /// The node's use of ports, for each claim of which it has a block.
@@ -1736,7 +1735,7 @@ pub struct OpenSessionRequest {
     /// identity has it for one from its first session on. Empty = there is none that stays.
     #[prost(string, tag = "110")]
     pub machine: ::prost::alloc::string::String,
-    /// The boot before this one, as this machine remembers it; agents of older releases do not say it.
+    /// The boot before this one, as this machine remembers it.
     #[prost(message, optional, tag = "111")]
     pub former: ::core::option::Option<FormerBoot>,
     /// Berth serves only secondary networks there. If the node joins by this call, it needs no vSwitch yet and keeps no warm addresses.
@@ -1807,7 +1806,7 @@ pub struct LedgerPosition {
     /// The server process that gave this position out, and so need not look it up.
     #[prost(fixed64, tag = "12")]
     pub server: u64,
-    /// No sandbox with an address of Berth's lives on the node. Only in calls; agents before 0.6.0 never say it.
+    /// No sandbox with an address of Berth's lives on the node. Only in calls.
     #[prost(bool, tag = "700")]
     pub is_empty: bool,
 }
@@ -1848,7 +1847,7 @@ pub struct OpenSessionResponse {
     /// As in RenewSessionResponse.
     #[prost(message, repeated, tag = "680")]
     pub block: ::prost::alloc::vec::Vec<BlockOrder>,
-    /// The session has a long lease, from cluster version 11 on; 0 = it has none. The agent that has asked for it may use this in place of
+    /// The session has a long lease; 0 = it has none. The agent that has asked for it may use this in place of
     /// `fence_after_ms` for one renewal. Its successor ends the long lease by sending `fenced_revision`.
     #[prost(uint32, tag = "900")]
     pub long_lease_ms: u32,
@@ -1961,7 +1960,7 @@ pub struct RenewSessionRequest {
     /// The agent keeps static addresses with fencing "lease" open. `open` names the generations of their binds, all of them; at most 1,000.
     #[prost(uint64, repeated, tag = "40")]
     pub open: ::prost::alloc::vec::Vec<u64>,
-    /// It does say so. Agents of the release before do not.
+    /// True if `open` is complete. Agents always set it.
     #[prost(bool, tag = "41")]
     pub says_open: bool,
     /// Where something else stands in a pod's network namespace than the agent gave it, by its last scan. Complete each time, and at
@@ -1986,13 +1985,13 @@ pub struct RenewSessionRequest {
     /// Absent = the last one stands.
     #[prost(message, optional, tag = "300")]
     pub scan: ::core::option::Option<AddressScan>,
-    /// Complete each time. Absent = the agent is too old to announce addresses.
+    /// Complete each time.
     #[prost(message, optional, tag = "480")]
     pub outside: ::core::option::Option<OutsideReport>,
-    /// Complete each time. Absent = the agent is too old to look.
+    /// Complete each time.
     #[prost(message, optional, tag = "580")]
     pub unshaped: ::core::option::Option<UnshapedPods>,
-    /// Complete each time. Absent = the agent is too old, and confirms nothing.
+    /// Complete each time.
     #[prost(message, optional, tag = "680")]
     pub fences: ::core::option::Option<FenceReport>,
 }
@@ -2706,7 +2705,7 @@ pub struct WorkloadFact {
     /// Set for one of Berth's own objects, such as "IPClaim/db-0", also when it is gone.
     #[prost(message, optional, tag = "620")]
     pub declared: ::core::option::Option<DeclaredFact>,
-    /// Set for "ClusterNetwork/". Older servers accept a workload, and would refuse a new kind of report.
+    /// Set for "ClusterNetwork/".
     #[prost(message, optional, tag = "710")]
     pub network: ::core::option::Option<ClusterNetworkFact>,
     /// Set for "FailedSandbox/POD_UID", also when it is gone: the message of the kubelet's last event.
@@ -2974,7 +2973,7 @@ pub struct ServiceFact {
     /// externalTrafficPolicy is Local.
     #[prost(bool, tag = "9")]
     pub external_local: bool,
-    /// Always set, also for a Service of another type, unless the operator or a server is older than 0.9.0.
+    /// Always set, also for a Service of another type.
     /// Without it the source ranges are unknown, so nodes do not open external_ips to callers outside the cluster.
     #[prost(message, optional, tag = "10")]
     pub load_balancer: ::core::option::Option<LoadBalancerFact>,
@@ -3263,7 +3262,7 @@ pub struct WatchPoliciesRequest {
     /// The caller reports `PolicyReport.applied_serial`. For other callers an update counts as applied when it is sent.
     #[prost(bool, tag = "331")]
     pub acknowledges: bool,
-    /// The caller understands `PolicyUpdate.shared_rules`. Other callers get all rules inside each pod's lists.
+    /// Always true. Programs of 0.9.0 need it, and later ones ignore it.
     #[prost(bool, tag = "332")]
     pub shares_rules: bool,
 }
@@ -3847,7 +3846,7 @@ pub struct ServiceUpdate {
     /// With `synced`: how long ago the API server last confirmed all this. A server that sets it sends an update every 3 s.
     #[prost(uint64, optional, tag = "320")]
     pub age_ms: ::core::option::Option<u64>,
-    /// Absent = unchanged. Each snapshot has it, unless the server is older.
+    /// Absent = unchanged. Each snapshot has it.
     #[prost(message, optional, tag = "321")]
     pub scheduled: ::core::option::Option<ScheduledPods>,
 }
@@ -4592,7 +4591,7 @@ pub struct FlowAnswer {
     /// The beginning of the node's oldest record; 0 = unknown.
     #[prost(uint64, tag = "6")]
     pub oldest_wall_ms: u64,
-    /// False for an agent of 0.6.0. It records no open connections, reports no gap for them, and ignores `denied` and `with_lingering`.
+    /// Always true. Programs of 0.9.0 need it, and later ones ignore it.
     #[prost(bool, tag = "7")]
     pub knows_open: bool,
 }
@@ -5164,7 +5163,7 @@ pub struct CreateVSwitchRequest {
     /// Of a routed one only.
     #[prost(message, optional, tag = "480")]
     pub outside: ::core::option::Option<Outside>,
-    /// See VSwitch; from cluster version 11 on. Absent = true, unless it is announced or not masqueraded beside a pod network.
+    /// See VSwitch. Absent = true, unless it is announced or not masqueraded beside a pod network.
     #[prost(bool, optional, tag = "900")]
     pub auto_assign: ::core::option::Option<bool>,
     /// See VSwitch. The limit holds from the first moment.
@@ -5473,7 +5472,7 @@ pub struct SetVSwitchRequest {
     /// Without update_mask, absent = as it is. The mask may name "outside", or single fields such as "outside.announce".
     #[prost(message, optional, tag = "480")]
     pub outside: ::core::option::Option<Outside>,
-    /// See VSwitch; from cluster version 11 on. Absent = as it is. Name it in update_mask, so that older servers refuse it.
+    /// See VSwitch. Absent = as it is.
     #[prost(bool, optional, tag = "900")]
     pub auto_assign: ::core::option::Option<bool>,
 }
@@ -5530,7 +5529,7 @@ pub struct SetNodePoolRequest {
     /// Has no effect; it is only stored. See `network_policy_exempt`.
     #[prost(bool, tag = "17")]
     pub network_policy: bool,
-    /// The nodes enforce no NetworkPolicies, whatever the cluster has chosen. Needs cluster version 6.
+    /// The nodes enforce no NetworkPolicies, whatever the cluster has chosen.
     #[prost(bool, tag = "18")]
     pub network_policy_exempt: bool,
     /// See SetVSwitchRequest; absent = a pool is set whole.
@@ -6011,7 +6010,7 @@ pub struct Session {
     /// What its agent reported last, without the problems whose peer is silent. Only on the leader.
     #[prost(message, repeated, tag = "180")]
     pub network_problems: ::prost::alloc::vec::Vec<NetworkProblem>,
-    /// The agent's release, such as "0.7.0". Only on the leader, once the agent has called it.
+    /// The agent's release, such as "0.9.0". Only on the leader, once the agent has called it.
     #[prost(string, optional, tag = "860")]
     pub agent_version: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -6060,7 +6059,6 @@ pub struct ListClaimsResponse {
     pub next_page_token: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub revision: u64,
-    /// 0 from older servers.
     #[prost(uint32, tag = "900")]
     pub cluster_version: u32,
 }
@@ -6426,7 +6424,7 @@ pub struct ListHistoryResponse {
     #[prost(string, tag = "170")]
     #[cfg_attr(feature = "json", serde(skip))]
     pub next_page_token: ::prost::alloc::string::String,
-    /// The server knows the request's fields from `namespace` on. Releases up to 0.2.0 ignore them.
+    /// Always true. Programs of 0.9.0 need it, and later ones ignore it.
     #[prost(bool, tag = "240")]
     #[cfg_attr(feature = "json", serde(skip))]
     pub filtered: bool,
@@ -6437,7 +6435,7 @@ pub struct ListHistoryResponse {
     /// The times in the requested period whose events were lost before a recovery.
     #[prost(message, repeated, tag = "820")]
     pub gaps: ::prost::alloc::vec::Vec<HistoryGap>,
-    /// The server knows the request's `holders`. Releases up to 0.6.0 ignore them.
+    /// Always true. Programs of 0.9.0 need it, and later ones ignore it.
     #[prost(bool, tag = "860")]
     #[cfg_attr(feature = "json", serde(skip))]
     pub holders_filtered: bool,
@@ -8690,8 +8688,8 @@ pub struct NodeReportRequest {
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LiveSandbox {
-    /// Absent = `addresses` are in use on the node, but the agent has no record of them; without addresses, any may be. Servers before
-    /// 0.4.0 refuse that. An empty cluster = the agent has read the key from the pod's link.
+    /// Absent = `addresses` are in use on the node, but the agent has no record of them; without addresses, any may be.
+    /// An empty cluster = the agent has read the key from the pod's link.
     #[prost(message, optional, tag = "1")]
     pub attachment: ::core::option::Option<AttachmentKey>,
     #[prost(message, optional, tag = "2")]
@@ -8820,7 +8818,7 @@ pub mod recovery_client {
                     .await?,
             )
         }
-        /// Makes agents accept this cluster again after a mistaken restore. It begins a recovery. Needs cluster version 8.
+        /// Makes agents accept this cluster again after a mistaken restore. It begins a recovery.
         pub async fn reinstate(
             &mut self,
             request: impl tonic::IntoRequest<super::ReinstateRequest>,
@@ -9451,7 +9449,7 @@ pub struct ListTroublesResponse {
     #[prost(string, repeated, tag = "300")]
     pub not_compared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// A finding. Servers before 0.5.0 leave `severity` and the fields after it empty.
+/// A finding.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Trouble {
@@ -10456,7 +10454,7 @@ pub struct SetClaimTemplateRequest {
     /// Whose pods take the slots: "Deployment/web", "CronJob/export". The kind may be spelt as for kubectl. Empty = `pod_labels` alone selects them.
     #[prost(string, tag = "5")]
     pub workload: ::prost::alloc::string::String,
-    /// The labels that those pods must have, as `kubectl --selector` takes them. Needs cluster version 9.
+    /// The labels that those pods must have, as `kubectl --selector` takes them.
     #[prost(string, tag = "660")]
     pub pod_labels: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
@@ -10470,7 +10468,7 @@ pub struct SetClaimTemplateRequest {
     /// When a slot gives its address back: "never" (default), "scale-down", or "ttl=10m" after its last pod.
     #[prost(string, tag = "9")]
     pub policy: ::prost::alloc::string::String,
-    /// Addresses or ranges that the slots' addresses come out of; empty = any. From cluster version 9 on, free slots move into a new list,
+    /// Addresses or ranges that the slots' addresses come out of; empty = any. Free slots move into a new list,
     /// which is refused while a pod has a slot outside it.
     #[prost(string, repeated, tag = "10")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -10715,7 +10713,7 @@ pub mod claims_client {
                     .await?,
             )
         }
-        /// Creates an egress claim, or changes its spec. DeleteClaim ends it. Needs cluster version 11.
+        /// Creates an egress claim, or changes its spec. DeleteClaim ends it.
         pub async fn set_egress_claim(
             &mut self,
             request: impl tonic::IntoRequest<super::SetEgressClaimRequest>,
@@ -11039,7 +11037,7 @@ pub mod identities_client {
         pub fn max_encoding_message_size(self, bytes: usize) -> Self {
             Self(self.0.max_encoding_message_size(bytes))
         }
-        /// Locks out an identity, or one of its certificates, also on open connections. Needs cluster version 6.
+        /// Locks out an identity, or one of its certificates, also on open connections.
         pub async fn revoke_identity(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeIdentityRequest>,
@@ -11448,7 +11446,7 @@ pub struct ListWarningsResponse {
     /// What the list lacks, a sentence each.
     #[prost(string, repeated, tag = "240")]
     pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The answer has every kind of finding, with its severity, and the fields below. False from servers before 0.5.0.
+    /// Always true. Programs of 0.9.0 need it, and later ones ignore it.
     #[prost(bool, tag = "3")]
     pub has_severities: bool,
     #[prost(message, repeated, tag = "4")]
@@ -12129,7 +12127,7 @@ pub mod usage_client {
                     .await?,
             )
         }
-        /// Keeps one finding out of ListWarnings' `warnings` until a time, or changes that time. Needs cluster version 8.
+        /// Keeps one finding out of ListWarnings' `warnings` until a time, or changes that time.
         pub async fn acknowledge_finding(
             &mut self,
             request: impl tonic::IntoRequest<super::AcknowledgeFindingRequest>,
@@ -12213,7 +12211,7 @@ pub mod usage_client {
                     .await?,
             )
         }
-        /// Sets the description of a vSwitch or a claim. Needs cluster version 6.
+        /// Sets the description of a vSwitch or a claim.
         pub async fn set_description(
             &mut self,
             request: impl tonic::IntoRequest<super::SetDescriptionRequest>,
@@ -12228,7 +12226,7 @@ pub mod usage_client {
             )
         }
         /// Creates or updates subnets, reservations and claims: all of them or, if one row is refused, none. It deletes nothing, and a repeat
-        /// changes nothing. Needs cluster version 6.
+        /// changes nothing.
         pub async fn import_rows(
             &mut self,
             request: impl tonic::IntoRequest<super::ImportRowsRequest>,
@@ -12298,7 +12296,7 @@ pub mod usage_client {
                     .await?,
             )
         }
-        /// Stores the ranges of an imported network in its vSwitch, as its first ADD would. Needs cluster version 7.
+        /// Stores the ranges of an imported network in its vSwitch, as its first ADD would.
         pub async fn set_network_ranges(
             &mut self,
             request: impl tonic::IntoRequest<super::SetNetworkRangesRequest>,
@@ -12380,7 +12378,6 @@ pub mod usage_client {
             )
         }
         /// Registers a node, and adopts the ENIs, pods and fixed addresses that Terway has left on it: all or none. A repeat only adds missing tags.
-        /// Needs cluster version 7.
         pub async fn import_enis(
             &mut self,
             request: impl tonic::IntoRequest<super::ImportEnisRequest>,
