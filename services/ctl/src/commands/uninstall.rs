@@ -45,7 +45,7 @@ use facts::Outcome;
 const EXAMPLES: &str = "\
 Examples:
   kubectl berth uninstall
-  kubectl berth uninstall --image registry.example.org/berth:0.8.0
+  kubectl berth uninstall --image registry.example.org/berth:0.10.0
   kubectl berth uninstall --purge
 
 Running pods keep their addresses, and the ledger stays for a later install. Only objects that Berth made are deleted, and no namespace.

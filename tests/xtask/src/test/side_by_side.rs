@@ -25,8 +25,8 @@ const THREADS_PER_CORE: usize = 2;
 const PATIENT: &str = "tests/integration cloud";
 /// These packages' tests read no clock, so they yield the processor to the tests that do.
 const DETERMINISTIC: [&str; 3] = ["services/domain", "services/policy", "tests/sim"];
-/// These programs run one test at a time, so they get a higher priority than the many tests beside
-/// them.
+/// These programs run only one or two tests at a time, so they get a higher priority than the many
+/// tests beside them.
 const PRIORITIZED: [&str; 2] = ["tests/integration faults", "tests/operator objects"];
 /// A program with a test of this module runs alone, after all others. The module runs the README's
 /// load test, which needs a whole core to meet its latency thresholds.
