@@ -286,7 +286,7 @@ impl<'a> Judge<'a> {
         if self.rows.vswitch(row.vswitch)?.fencing() == Fencing::Manual
             || self.is_virtual_machine(row)
             || self.is_agent_silent(node)
-            || self.sessions.fence_report(epoch)?.is_too_old
+            || self.sessions.fence_report(epoch).is_none()
         {
             return None;
         }

@@ -245,7 +245,6 @@ impl Fleet {
             ))
         };
         FenceReport {
-            is_too_old: false,
             blocked: member.blocked.clone(),
             tunnelled: everything
                 .into_iter()

@@ -192,7 +192,7 @@ impl<'a> Judge<'a> {
                             .any(|report| report.probes.get(node.name.as_str()) == Some(&true)))
             }
             Cause::NotProbedBy(_) => false,
-            Cause::OldAgent | Cause::AnswersProbesOf(_) => true,
+            Cause::AnswersProbesOf(_) => true,
         }
     }
 

@@ -317,12 +317,6 @@ fn each_condition_of_the_overlay_counts() {
     expect("n3 does not use VXLAN", |scene| {
         scene.report(3).can_drop = false
     });
-    expect("n3 is too old", |scene| {
-        *scene.report(3) = FenceReport {
-            is_too_old: true,
-            ..FenceReport::default()
-        }
-    });
     expect("n3 has no running agent", |scene| scene.reports[3] = None);
     expect("n1 answers the probes", |scene| {
         scene.kill(1);

@@ -38,7 +38,6 @@ pub(super) struct Blocker<'a> {
 
 pub(super) enum Cause<'a> {
     NoReport,
-    OldAgent,
     CannotDrop,
     NoAgent,
     NotProbedBy(&'a NodeName),
@@ -96,7 +95,6 @@ impl<'a> Judge<'a> {
             .filter(|row| self.sessions.is_recently_renewed(row.epoch));
         match session.and_then(|row| self.sessions.fence_report(row.epoch)) {
             Some(report) if report.can_drop => Ok(report),
-            Some(report) if report.is_too_old => Err(Cause::OldAgent),
             Some(_) => Err(Cause::CannotDrop),
             None => Err(Cause::NoReport),
         }
@@ -173,10 +171,6 @@ impl Blocker<'_> {
             Cause::NoReport => Obstacle::new(
                 format!("the leader has no current report from the agent of node {name}"),
                 "if this lasts for a minute, see that agent's log",
-            ),
-            Cause::OldAgent => Obstacle::new(
-                format!("the agent of node {name} is too old to confirm it"),
-                "upgrade that agent",
             ),
             Cause::CannotDrop => Obstacle::new(
                 format!("node {name} does not use VXLAN only, or has not loaded its routes yet"),

@@ -152,9 +152,6 @@ impl TermActors {
 
     /// Removes the fence (the order to cut off a pod) for an allocation that has been released,
     /// once the node's agent confirms that it has blocked the pod.
-    ///
-    /// An agent from an older release never confirms. In that case the fence is removed anyway,
-    /// unless other nodes rely on it to drop the pod's packets.
     fn remove_if_blocked(&self, node: &Node, bind: &FencedBind) {
         let epoch = self
             .term
@@ -162,15 +159,11 @@ impl TermActors {
             .borrow()
             .session(node.id)
             .map(|row| row.epoch);
-        let reason = match epoch.and_then(|epoch| self.term.sessions.fence_report(epoch)) {
-            Some(report) if report.blocked.contains(&bind.generation) => {
-                "the node's agent has blocked the old pod"
-            }
-            Some(report) if report.is_too_old && !bind.by_overlay => {
-                "the node's agent is too old to block the old pod"
-            }
-            _ => return,
-        };
+        let report = epoch.and_then(|epoch| self.term.sessions.fence_report(epoch));
+        if !report.is_some_and(|report| report.blocked.contains(&bind.generation)) {
+            return;
+        }
+        let reason = "the node's agent has blocked the old pod";
         let change = FenceChange::Remove(bind.generation);
         let command = Command::SetFence(SetFence {
             node: node.id,

@@ -11,8 +11,6 @@ use std::sync::Arc;
 /// decoded form of the protobuf message with the same name.
 #[derive(Clone, Debug, Default)]
 pub struct FenceReport {
-    /// True if the agent is too old to send this report.
-    pub is_too_old: bool,
     pub blocked: BTreeSet<Generation>,
     pub tunnelled: Vec<TunnelledNetwork>,
     pub can_drop: bool,

@@ -18,7 +18,6 @@ const TUNNELLED_MAX: usize = 64;
 /// dropped instead of making the session renewal fail. It then simply does not count as a
 /// confirmation.
 pub(super) fn report(report: Option<v1::FenceReport>) -> FenceReport {
-    let is_too_old = report.is_none();
     let report = report.unwrap_or_default();
     let tunnelled = report.tunnelled.iter().filter_map(|entry| {
         Some(TunnelledNetwork {
@@ -27,7 +26,6 @@ pub(super) fn report(report: Option<v1::FenceReport>) -> FenceReport {
         })
     });
     FenceReport {
-        is_too_old,
         tunnelled: tunnelled.take(TUNNELLED_MAX).collect(),
         blocked: report.blocked.into_iter().map(Generation).collect(),
         can_drop: report.can_drop,
