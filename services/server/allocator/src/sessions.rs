@@ -267,7 +267,7 @@ impl Sessions {
 
     /// Records the agent's list of allocations whose addresses are still active on its node. Any
     /// released allocation that is not in the list thereby counts as confirmed. `open` is `None` if
-    /// the agent is too old to send the list.
+    /// the renewal has no such list.
     pub fn report_open(&self, session: SessionEpoch, open: Option<&[Generation]>) {
         self.state().report_open(session, open);
     }

@@ -429,7 +429,7 @@ async fn settings_are_compared_with_reports() {
         .await;
 }
 
-/// Promise: a probe's result is explained, and a failure is a finding. An older agent's silence and a former pod's failure are none.
+/// Promise: a probe's result is explained, and a failure is a finding. A missing result and a former pod's failure are none.
 #[tokio::test]
 async fn probes_are_told() {
     let folder = directory();
@@ -454,7 +454,7 @@ async fn probes_are_told() {
             "not reached",
             "a typo",
             &[],
-            "upgrade the agent",
+            "has reported no probe",
         ),
         ("10.0.3.9", "reached", "", &[], "is reached: 192.0.2.1"),
         (

@@ -18,7 +18,8 @@ const SHOWN_MS: u64 = 60_000;
 /// What an agent reports about its machine's previous boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Former {
-    /// The agent is from a release that does not report this.
+    /// The request does not say. Agents always do, but the load tester does not, and neither does
+    /// the leader when it registers a node that has no agent.
     #[default]
     Unreported,
     /// The machine has no record of an earlier boot.

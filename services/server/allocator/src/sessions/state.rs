@@ -132,7 +132,7 @@ struct LastSeen {
 enum Renewal {
     #[default]
     None,
-    /// The agent has not saved this renewal on the node.
+    /// The agent has not saved this renewal on the node, for example because the write failed.
     Unwritten,
     /// The agent saved this renewal on the node, at this time since boot.
     Written(u64),

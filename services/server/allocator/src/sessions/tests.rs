@@ -255,9 +255,9 @@ fn a_word_is_doubted_until_the_agent_knows() {
     assert_eq!(left(&told, 2_000), Some(59_000));
     told.report_open(A, Some(&[Generation(4)]));
     assert_eq!(left(&told, 2_000), None);
-    let mut older = doubted();
-    older.report_open(A, None);
-    assert_eq!(left(&older, 2_000), None);
+    let mut unlisted = doubted();
+    unlisted.report_open(A, None);
+    assert_eq!(left(&unlisted, 2_000), None);
     let mut silent = doubted();
     assert_eq!(watch(&mut silent, &[A], 2_000, 60_000), []);
     assert_eq!(left(&silent, 60_000), Some(1_000));
@@ -291,7 +291,7 @@ fn follow(state: &mut SessionsState, claimant: &Claimant, now_ms: u64) -> Result
 }
 
 /// Promise: a machine that reboots is its node again at once, by what it wrote down. Without that it waits until the old boot has certainly ended: a short
-/// time for agents of the release before, which write nothing, and the session's whole time for a folder that is new.
+/// time if the request names no former boot, and the session's whole time for a folder that is new.
 #[test]
 fn a_reboot_is_known_at_once() {
     let next = claimant("two", Former::Boot(boot("one"), 30_005));

@@ -32,8 +32,8 @@ impl Unconfirmed {
     }
 
     /// Marks all of a session's releases as confirmed, except those in `open`, whose addresses are
-    /// still active on the node. `open` is `None` if the agent is too old to send that list. All
-    /// releases then count as confirmed.
+    /// still active on the node. `open` is `None` if the renewal has no such list. All releases
+    /// then count as confirmed.
     pub fn confirm_except(&mut self, session: SessionEpoch, open: Option<&[Generation]>) {
         let is_open = |generation: &Generation| open.is_some_and(|open| open.contains(generation));
         self.all

@@ -10,8 +10,7 @@ use berthd_leader::outside::pods_with_settings;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-const NO_RESULT: &str =
-    "its node has reported no probe of it; ask again in 30 s, and upgrade the agent if that lasts";
+const NO_RESULT: &str = "its node has reported no probe of it; ask again in 30 s, and see the agent's log if that lasts";
 
 /// Returns the sentence that `berthctl explain` shows about the probe of this address.
 pub(super) fn sentence(report: &OutsideReport, address: IpAddr) -> String {
