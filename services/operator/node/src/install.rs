@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use berth_client::{Client, Options};
 use berth_conventions::conf_dir::configurations;
+use berth_proto::enums::LinkMode;
 use berth_proto::v1::{Displacement, StatusRequest, StatusResponse};
 use serde_json::Value;
 use tracing::info;
 
-use super::Node;
 use super::conflist::{self, PLUGIN};
 use super::folders::Folders;
 use super::foreign::{check_order, displaced, has_other_network, sorts_before};
+use super::{Node, Overlay};
 use crate::files::{read_json, replace};
 
 /// The name of a file next to berth-cni that holds the cluster's name. berth-cni reads it if its
@@ -289,8 +290,9 @@ impl Installation {
     /// it. In a rolling update, the new configuration reaches a node before the new agent does.
     fn check_overlay(&self, network: &Value) -> Result<(), String> {
         let main = &network["plugins"][0];
-        let is_overlay = main["type"] == PLUGIN && main["mode"] == "overlay";
-        if is_overlay && self.node.overlay == "off" {
+        let mode = main["mode"].as_str().map(LinkMode::from);
+        let is_overlay = main["type"] == PLUGIN && mode == Some(LinkMode::Overlay);
+        if is_overlay && self.node.overlay == Overlay::Off {
             Err("the CNI configuration needs the overlay, but this pod runs with --overlay off; wait for the rollout to replace \
                 this pod, or pass --overlay to both berth-agent and `berth-operator node`".to_owned())
         } else {

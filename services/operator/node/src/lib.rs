@@ -24,4 +24,4 @@ mod foreign;
 mod options;
 
 pub use conflist::PLUGIN;
-pub use options::Node;
+pub use options::{Node, Overlay};

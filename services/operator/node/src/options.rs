@@ -2,7 +2,15 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+
+/// The way in which the agent carries pods' packets to other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Overlay {
+    Off,
+    Vxlan,
+    Direct,
+}
 
 /// Options of `node` and `install`.
 #[derive(Clone, Debug, Args)]
@@ -23,8 +31,8 @@ pub struct Node {
     pub conflist: Option<PathBuf>,
     /// The --overlay value that the agent runs with. If it is off, a CNI configuration that needs
     /// the overlay is not installed
-    #[arg(long, env = "BERTH_AGENT_OVERLAY", default_value = "off", value_parser = ["off", "vxlan", "direct"])]
-    pub overlay: String,
+    #[arg(long, env = "BERTH_AGENT_OVERLAY", default_value = "off", value_enum)]
+    pub overlay: Overlay,
     /// The --beside-cidrs value that the agent runs with. If it is set, the CNI configuration is
     /// installed only if it has the key "beside"
     #[arg(long, env = "BERTH_AGENT_BESIDE_CIDRS", value_name = "CIDRS")]

@@ -6,6 +6,7 @@
 //! exposed to the outside after a `helm rollback`. To tell these cases apart, the object's status
 //! records which fields it has set.
 
+use berth_proto::enums::Announce;
 use berth_proto::v1;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -39,8 +40,7 @@ impl Outside {
 
     /// Returns true if the object asks the nodes to announce the subnet.
     pub fn is_announced(&self) -> bool {
-        let announce = self.announce.as_deref().unwrap_or_default().trim();
-        !announce.is_empty() && !announce.eq_ignore_ascii_case("none")
+        parse_announce(self.announce.as_deref()) != Announce::None
     }
 
     /// Returns the update mask paths of the fields that the object sets now, or has set before
@@ -91,8 +91,15 @@ impl Outside {
 /// such vSwitches last. If one were created first, it would briefly be the only vSwitch, and
 /// ordinary pods would get addresses from it.
 pub fn is_announced(spec: &Value) -> bool {
-    let way = spec["announce"].as_str().unwrap_or_default().trim();
-    !way.is_empty() && !way.eq_ignore_ascii_case("none")
+    parse_announce(spec["announce"].as_str()) != Announce::None
+}
+
+/// Parses a spec's field `announce`, in any letter case. A missing or blank field means `none`.
+fn parse_announce(text: Option<&str>) -> Announce {
+    match text.unwrap_or_default().trim() {
+        "" => Announce::None,
+        text => Announce::from(text.to_ascii_lowercase().as_str()),
+    }
 }
 
 fn is_managed(status: &Value, field: &str) -> bool {
@@ -101,7 +108,7 @@ fn is_managed(status: &Value, field: &str) -> bool {
 
 fn settings(outside: &v1::Outside) -> Value {
     let announce = match outside.announce.as_str() {
-        "" => "none",
+        "" => Announce::None.as_str(),
         way => way,
     };
     json!({

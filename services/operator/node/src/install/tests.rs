@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{Folders, Installation, Node, PLUGIN, read_json};
+use super::{Folders, Installation, Node, Overlay, PLUGIN, read_json};
 use crate::folders::Source;
 use crate::runtime::Runtime;
 
@@ -27,7 +27,7 @@ fn installation(conflist: &str) -> (TempDir, Installation) {
         name: "worker-1".to_owned(),
         socket: path("agent.sock"),
         conflist: Some(path("10-berth.conflist")),
-        overlay: "off".to_owned(),
+        overlay: Overlay::Off,
         beside_cidrs: None,
         secondary_only: false,
         conf_dir: Some(path("conf")),
@@ -171,7 +171,7 @@ async fn the_overlay_waits_for_its_agent() {
     let (_folder, mut installation) = installation(conflist);
     let refused = install(&installation).await.expect_err("it is off");
     assert!(refused.contains("--overlay"), "{refused}");
-    installation.node.overlay = "vxlan".to_owned();
+    installation.node.overlay = Overlay::Vxlan;
     let refused = install(&installation).await.expect_err("no agent");
     assert!(refused.contains("status of berth-agent"), "{refused}");
 }
