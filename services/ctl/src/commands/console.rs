@@ -12,11 +12,13 @@ use berth_console::SignIn;
 use berth_listener::{Listener, Port, serve_http};
 use berth_proto::v1;
 use clap::Args;
+use serde::Deserialize;
 use tonic::Status;
 
 use berthctl_common::error::Error;
 use berthctl_common::output::Document;
 use berthctl_common::session::Session;
+use berthctl_common::variant;
 
 /// Serve the web console on this machine, using your credentials
 #[derive(Debug, Args)]
@@ -103,16 +105,30 @@ fn sign_in(token: &str, client: Client) -> SignIn {
     })
 }
 
+/// The only role in a certificate's name that the console distinguishes.
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Role {
+    Admin,
+}
+
+/// Returns true if a certificate's name, such as "admin/eve", is an administrator's.
+fn is_admin(name: &str) -> bool {
+    name.split_once('/')
+        .is_some_and(|(role, _)| variant::<Role>(role) == Some(Role::Admin))
+}
+
 /// Builds the console session for the user. The permissions follow the same rules as on the
 /// servers: the certificate's name determines the user's role. If the servers require no
 /// certificate, the user may do everything.
 fn user(client: &Client) -> berth_console::Session {
-    let name = client.own_name().unwrap_or_else(|| "local".into());
+    let name = client.own_name();
+    let may_change = name.as_deref().is_none_or(is_admin);
     berth_console::Session {
-        may_change: name == "local" || name.starts_with("admin/"),
+        may_change,
         // The user must have read access, because the console only starts after a successful read.
         may_read: true,
-        name,
+        name: name.unwrap_or_else(|| "local".into()),
         backend: Arc::new(client.clone()),
     }
 }

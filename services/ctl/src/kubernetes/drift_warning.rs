@@ -37,25 +37,38 @@ impl Kind {
     }
 }
 
-/// Pairs each command that changes a setting with the kind of Kubernetes object that may declare
-/// that setting.
-const CHANGES: &[(&str, Kind)] = &[
-    ("vswitch set", Kind::VSwitch),
-    ("vswitch delete", Kind::VSwitch),
-    ("bgp set", Kind::BgpPeer),
-    ("bgp delete", Kind::BgpPeer),
-    ("pool set", Kind::NodePool),
-    ("pool delete", Kind::NodePool),
-    ("policy set", Kind::PodNetworking),
-    ("policy delete", Kind::PodNetworking),
-    ("claim set", Kind::IpClaim),
-    ("claim extend", Kind::IpClaim),
-    ("claim transfer", Kind::IpClaim),
-    ("claim delete", Kind::IpClaim),
-    ("claim template set", Kind::IpClaimTemplate),
-    ("claim template delete", Kind::IpClaimTemplate),
-    ("quota set", Kind::IpQuota),
-    ("quota delete", Kind::IpQuota),
+/// The effect of a command on a ledger entry.
+#[derive(Clone, Copy, PartialEq)]
+enum Action {
+    Set,
+    Extend,
+    Transfer,
+    Delete,
+}
+
+/// Lists each command that changes a setting, with the kind of Kubernetes object that may declare
+/// that setting, and the command's effect.
+const CHANGES: &[(&str, Kind, Action)] = &[
+    ("vswitch set", Kind::VSwitch, Action::Set),
+    ("vswitch delete", Kind::VSwitch, Action::Delete),
+    ("bgp set", Kind::BgpPeer, Action::Set),
+    ("bgp delete", Kind::BgpPeer, Action::Delete),
+    ("pool set", Kind::NodePool, Action::Set),
+    ("pool delete", Kind::NodePool, Action::Delete),
+    ("policy set", Kind::PodNetworking, Action::Set),
+    ("policy delete", Kind::PodNetworking, Action::Delete),
+    ("claim set", Kind::IpClaim, Action::Set),
+    ("claim extend", Kind::IpClaim, Action::Extend),
+    ("claim transfer", Kind::IpClaim, Action::Transfer),
+    ("claim delete", Kind::IpClaim, Action::Delete),
+    ("claim template set", Kind::IpClaimTemplate, Action::Set),
+    (
+        "claim template delete",
+        Kind::IpClaimTemplate,
+        Action::Delete,
+    ),
+    ("quota set", Kind::IpQuota, Action::Set),
+    ("quota delete", Kind::IpQuota, Action::Delete),
 ];
 
 /// Pairs each option of `vswitch set` with the corresponding field of the VSwitch object. The
@@ -80,8 +93,8 @@ const VSWITCH_FIELDS: &[(&str, &str)] = &[
 
 /// A berthctl command that changes a setting which a Kubernetes object may declare.
 struct Change<'a> {
-    command: String,
     kind: Kind,
+    action: Action,
     options: &'a ArgMatches,
 }
 
@@ -119,15 +132,16 @@ impl<'a> Change<'a> {
             options = inner;
         }
         let command = words.join(" ");
-        let &(_, kind) = CHANGES.iter().find(|(known, _)| *known == command)?;
+        let &(_, kind, action) = CHANGES.iter().find(|(known, ..)| *known == command)?;
         let change = Self {
-            command,
             kind,
+            action,
             options,
         };
         // The operator never reverts a claim's description, because an IPClaim object does not
         // declare one. So `claim set` needs a warning only if it changes egress settings.
-        let is_only_description = change.command == "claim set" && !change.has("egress");
+        let is_only_description =
+            kind == Kind::IpClaim && action == Action::Set && !change.has("egress");
         (!change.has("dry_run") && !is_only_description).then_some(change)
     }
 
@@ -147,8 +161,8 @@ impl<'a> Change<'a> {
         {
             return None;
         }
-        let what = match self.command.as_str() {
-            "vswitch set" => {
+        let what = match (self.kind, self.action) {
+            (Kind::VSwitch, Action::Set) => {
                 let is_undone = |(option, field): &&(&str, &str)| {
                     self.has(option) && !object["spec"][*field].is_null()
                 };
@@ -161,7 +175,7 @@ impl<'a> Change<'a> {
             .as_str()
             .map_or_else(String::new, |name| format!(" --namespace {name}"));
         let target = format!("{}.berth.io {name}{namespace}", kind.to_lowercase());
-        let verb = if self.command.ends_with("delete") {
+        let verb = if self.action == Action::Delete {
             "delete"
         } else {
             "edit"

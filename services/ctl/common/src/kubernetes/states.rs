@@ -9,6 +9,7 @@ pub enum PodPhase {
     Running,
     Succeeded,
     Failed,
+    Unknown,
 }
 
 impl PodPhase {
@@ -16,6 +17,18 @@ impl PodPhase {
     pub fn is_finished(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed)
     }
+}
+
+/// The only phase of a PersistentVolume that berthctl distinguishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum VolumePhase {
+    Bound,
+}
+
+/// The only reclaim policy of a PersistentVolume that berthctl distinguishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum ReclaimPolicy {
+    Retain,
 }
 
 /// The type of a condition of a pod, a node or a certificate request.

@@ -25,6 +25,8 @@ use prost::Message;
 use crate::kubernetes::node::{HOSTNAME_LABEL, Node};
 use crate::kubernetes::pod;
 use berthctl_common::error::Error;
+use berthctl_common::kubernetes::states::{ReclaimPolicy, VolumePhase};
+use berthctl_common::variant;
 
 /// The ConfigMap that stops servers with empty volumes from creating a cluster.
 pub const BEGUN: &str = "berth-cluster";
@@ -220,6 +222,8 @@ fn volume(volume: &PersistentVolume) -> planner::Volume {
     let mut expressions = terms.flat_map(|term| term.match_expressions).flatten();
     let by_host = expressions.find(|expression| expression.key == HOSTNAME_LABEL);
     let status = volume.status.as_ref();
+    let phase = status.and_then(|status| status.phase.as_deref());
+    let policy = spec.persistent_volume_reclaim_policy.as_deref();
     let annotations = volume.metadata.annotations.as_ref();
     planner::Volume {
         name: volume.metadata.name.clone().unwrap_or_default(),
@@ -228,8 +232,8 @@ fn volume(volume: &PersistentVolume) -> planner::Volume {
             name: reference.name.unwrap_or_default(),
             uid: reference.uid,
         },
-        is_bound: status.is_some_and(|status| status.phase.as_deref() == Some("Bound")),
-        is_retained: spec.persistent_volume_reclaim_policy.as_deref() == Some("Retain"),
+        is_bound: phase.and_then(variant::<VolumePhase>) == Some(VolumePhase::Bound),
+        is_retained: policy.and_then(variant::<ReclaimPolicy>) == Some(ReclaimPolicy::Retain),
         is_rescued: annotations.is_some_and(|annotations| annotations.contains_key(RESCUED)),
         hostname: by_host.and_then(|expression| expression.values?.into_iter().next()),
     }

@@ -18,6 +18,8 @@ use super::{Options, changes, pause};
 use crate::kubernetes::node::HOSTNAME_LABEL;
 use crate::kubernetes::pod::{berthd_status, obstacle};
 use berthctl_common::error::Error;
+use berthctl_common::kubernetes::states::PodPhase;
+use berthctl_common::variant;
 
 /// The longest time for which a helper pod may run. It is generous, because replaying a long
 /// history takes minutes.
@@ -172,7 +174,7 @@ fn task_volumes(task: &Task, claim: Option<&str>) -> Vec<(&'static str, &'static
 fn wait_while(
     servers: &Servers,
     name: &str,
-    phases: &[&str],
+    phases: &[PodPhase],
     timeout: Duration,
 ) -> Result<Pod, Error> {
     let began = Instant::now();
@@ -188,7 +190,8 @@ fn wait_while(
             .status
             .as_ref()
             .and_then(|status| status.phase.as_deref());
-        if !phases.contains(&phase.unwrap_or("Pending")) {
+        let phase = phase.map_or(Some(PodPhase::Pending), variant::<PodPhase>);
+        if !phase.is_some_and(|phase| phases.contains(&phase)) {
             return Ok(pod);
         }
         let awaited = format!("the helper pod {name} has not finished: {}", obstacle(&pod));
@@ -197,8 +200,9 @@ fn wait_while(
 }
 
 fn wait_for_answer(servers: &Servers, name: &str) -> Result<Answer, Error> {
-    wait_while(servers, name, &["Pending"], servers.timeout)?;
-    let pod = wait_while(servers, name, &["Running", "Unknown"], RUN_TIMEOUT)?;
+    wait_while(servers, name, &[PodPhase::Pending], servers.timeout)?;
+    let running = [PodPhase::Running, PodPhase::Unknown];
+    let pod = wait_while(servers, name, &running, RUN_TIMEOUT)?;
     let ended = berthd_status(&pod).and_then(|status| status.state.as_ref()?.terminated.as_ref());
     let log = || {
         let log = servers.run(&["logs", name])?;

@@ -10,6 +10,9 @@ use super::{Item, List, holding, moment};
 use crate::output::listing::Rows;
 use crate::output::{Document, table};
 
+/// The text before a claim's name in the HOLDER column.
+const CLAIM_PREFIX: &str = "claim ";
+
 /// The states of the addresses in a range.
 ///
 /// If an address has a previous holder, the default table shows it in a separate LAST HOLDER
@@ -73,8 +76,8 @@ impl Item for v1::WhoHasResponse {
 
     fn reword_row(cells: &mut [String]) {
         wording::reword_column(Self::HEADER, cells, "HOLDER", |holder| {
-            match holder.strip_prefix("claim ") {
-                Some(name) => format!("claim {}", wording::claim_name(name)),
+            match holder.strip_prefix(CLAIM_PREFIX) {
+                Some(name) => format!("{CLAIM_PREFIX}{}", wording::claim_name(name)),
                 None => holder.to_owned(),
             }
         });
@@ -94,7 +97,7 @@ fn holder(answer: &v1::WhoHasResponse) -> String {
             name => name,
         },
         (None, Some(reservation)) => format!("reserved for {}", reservation.owner),
-        (None, None) if !answer.claim.is_empty() => format!("claim {}", answer.claim),
+        (None, None) if !answer.claim.is_empty() => format!("{CLAIM_PREFIX}{}", answer.claim),
         (None, None) if answer.host.is_empty() => answer.withheld_reason.clone(),
         (None, None) => answer.host.clone(),
     }
