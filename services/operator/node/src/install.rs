@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_client::{Client, Options};
+use berth_conventions::beside::Serve;
 use berth_conventions::conf_dir::configurations;
-use berth_proto::enums::LinkMode;
-use berth_proto::v1::{Displacement, StatusRequest, StatusResponse};
+use berth_proto::v1::{Displacement, LinkMode, StatusRequest, StatusResponse};
 use serde_json::Value;
 use tracing::info;
 
@@ -336,9 +336,12 @@ impl Installation {
 /// If Berth wrote its own file first, the pods that Berth does not serve would never get a network.
 fn check_template(network: &Value, target: &Path, folders: &Folders) -> Result<(), String> {
     let beside = &network["plugins"][0]["beside"];
+    let serve = beside["serve"]
+        .as_str()
+        .and_then(|text| text.parse::<Serve>().ok());
     if folders.has_template
         && beside.is_object()
-        && beside["serve"] != "all"
+        && serve != Some(Serve::All)
         && !has_other_network(target)
     {
         return Err("containerd has not yet created the other network from its conf_template; check that this Node has a \

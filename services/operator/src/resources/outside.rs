@@ -6,8 +6,7 @@
 //! exposed to the outside after a `helm rollback`. To tell these cases apart, the object's status
 //! records which fields it has set.
 
-use berth_proto::enums::Announce;
-use berth_proto::v1;
+use berth_proto::v1::{self, Announce};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
