@@ -3,6 +3,7 @@
 
 use std::mem::take;
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::api::{items, name, string};
@@ -86,14 +87,44 @@ impl Plan {
     }
 }
 
+/// The only type of a node's condition that the plan distinguishes.
+#[derive(Deserialize)]
+enum ConditionType {
+    Ready,
+}
+
+/// The only status of a condition that the plan distinguishes.
+#[derive(Deserialize)]
+enum Status {
+    True,
+}
+
+/// The only effect of a taint that still admits the test's pods.
+#[derive(Deserialize)]
+enum Effect {
+    PreferNoSchedule,
+}
+
+fn is_ready(condition: &Value) -> bool {
+    let kind = ConditionType::deserialize(&condition["type"]);
+    let status = Status::deserialize(&condition["status"]);
+    matches!((kind, status), (Ok(ConditionType::Ready), Ok(Status::True)))
+}
+
+fn admits_pods(taint: &Value) -> bool {
+    matches!(
+        Effect::deserialize(&taint["effect"]),
+        Ok(Effect::PreferNoSchedule)
+    )
+}
+
 fn is_usable(node: &Value) -> bool {
     let spec = &node["spec"];
     let status = &node["status"];
-    items(&status["conditions"])
-        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+    items(&status["conditions"]).any(is_ready)
         && status["nodeInfo"]["operatingSystem"] != "windows"
         && spec["unschedulable"] != true
-        && items(&spec["taints"]).all(|taint| taint["effect"] == "PreferNoSchedule")
+        && items(&spec["taints"]).all(admits_pods)
 }
 
 /// Returns the number of pods that the node allows. Kubernetes writes 1000 as "1k", so such
