@@ -429,7 +429,8 @@ async fn settings_are_compared_with_reports() {
         .await;
 }
 
-/// Promise: a probe's result is explained, and a failure is a finding. A missing result and a former pod's failure are none.
+/// Promise: a probe's result is explained, and a failure is a finding. A missing result and a
+/// former pod's failure are none.
 #[tokio::test]
 async fn probes_are_told() {
     let folder = directory();
