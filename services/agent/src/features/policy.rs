@@ -18,7 +18,8 @@ use berth_datapath::{Error, Node, PolicyMode};
 use berth_policy::NodeState;
 use berth_proto::v1::{PodIdentity, PolicyPod, PolicyUpdate, WatchPoliciesRequest};
 use prost::Message;
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, watch};
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use crate::clock::boot_time_ms;
@@ -52,6 +53,12 @@ pub struct Policy {
     /// The file with the rules that the node computed itself, for pods that the servers have not
     /// sent rules for yet.
     local_file: PathBuf,
+    /// True if the rules that the node computed itself differ from `local_file`.
+    has_unsaved_local: AtomicBool,
+    /// Held while `local_file` is written.
+    saving_local: AsyncMutex<()>,
+    /// Held while the servers' updates are saved and installed.
+    applying: AsyncMutex<()>,
     lookup: Lookup,
     /// The current policy state. Receivers are notified after each change has been passed to the
     /// kernel. `None` until the node has any state.
@@ -98,6 +105,9 @@ impl Policy {
             saved_at_ms: AtomicU64::new(0),
             saved_revision: AtomicU64::new(0),
             local_file,
+            has_unsaved_local: AtomicBool::new(false),
+            saving_local: AsyncMutex::default(),
+            applying: AsyncMutex::default(),
             lookup: Lookup::beside(socket),
             is_late: AtomicBool::new(false),
             are_denials_wanted: watch::Sender::default(),
@@ -204,26 +214,41 @@ pub async fn restore(policy: &'static Policy) {
 }
 
 async fn apply(policy: &'static Policy, updates: Vec<PolicyUpdate>) {
-    change(policy, move |node| {
+    // The guard moves into the blocking tasks, which go on even if this future is dropped.
+    let turn = policy.applying.lock().await;
+    // Saving waits for the disk, so it must not hold the node's lock, which ADDs and DELs need.
+    let saved = spawn_blocking(move || {
         let mut state = policy.applied.borrow().clone().unwrap_or_default();
         updates.iter().for_each(|update| state.apply(update));
-        let mut outcome = Ok(());
-        if !policy.state_is(|known| known.has_same_rules_as(&state)) {
+        let has_new_rules = !policy.state_is(|known| known.has_same_rules_as(&state));
+        if has_new_rules {
             policy.save(&state);
+        } else {
+            policy.save_revision(&state);
+        }
+        (turn, updates, state, has_new_rules)
+    });
+    let Ok((turn, updates, state, has_new_rules)) = saved.await else {
+        return;
+    };
+    change(policy, move |node| {
+        let mut outcome = Ok(());
+        if has_new_rules {
             let local_before = node.local_rules().len();
             outcome = node.set_policies(state.clone());
             if node.local_rules().len() != local_before {
-                local::save(policy, node);
+                policy.has_unsaved_local.store(true, Ordering::Relaxed);
             }
         } else if policy.error().is_some() {
             outcome = node.repair_filters();
         }
-        policy.save_revision(&state);
         policy.record_received(&updates, outcome.is_ok());
         policy.applied.send_replace(Some(state));
+        drop(turn);
         outcome
     })
     .await;
+    local::save(policy).await;
 }
 
 /// Runs `work`, which changes the NetworkPolicy filters, under the node's lock. Records whether it

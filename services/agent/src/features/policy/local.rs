@@ -3,11 +3,13 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_datapath::Node;
 use berth_policy::{PodPolicy, decode_pods, encode_pods, local_rules};
 use berth_proto::v1::PolicyPod;
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -89,11 +91,13 @@ async fn update(policy: &'static Policy, found: HashMap<PolicyPod, PodPolicy>) -
         let is_changed = all != *node.local_rules();
         if is_changed {
             node.set_local_rules(all);
-            save(policy, node);
+            policy.has_unsaved_local.store(true, Ordering::Relaxed);
         }
         Ok(is_changed)
     });
-    changed.await.unwrap_or(true)
+    let is_changed = changed.await.unwrap_or(true);
+    save(policy).await;
+    is_changed
 }
 
 pub(super) async fn restore(policy: &'static Policy) {
@@ -104,11 +108,24 @@ pub(super) async fn restore(policy: &'static Policy) {
     }
 }
 
-pub(super) fn save(policy: &Policy, node: &Node) {
-    let update = encode_pods(node.local_rules().values());
-    if let Err(reason) = super::save(&policy.local_file, &update) {
-        warn!(%reason, file = %policy.local_file.display(), "cannot save the NetworkPolicy rules of new pods; if the agent restarts, \
-            it must look them up again. Check the disk that holds --state-dir");
-        drop(fs::remove_file(&policy.local_file));
+/// Saves the locally computed rules if they have changed. It waits for the disk without holding the
+/// node's lock.
+pub(super) async fn save(policy: &'static Policy) {
+    let turn = policy.saving_local.lock().await;
+    if !policy.has_unsaved_local.swap(false, Ordering::Relaxed) {
+        return;
     }
+    let encode = |node: &mut Node| Ok(encode_pods(node.local_rules().values()));
+    let Ok(update) = policy.links.with(encode).await else {
+        return;
+    };
+    let saved = spawn_blocking(move || {
+        if let Err(reason) = super::save(&policy.local_file, &update) {
+            warn!(%reason, file = %policy.local_file.display(), "cannot save the NetworkPolicy rules of new pods; if the agent restarts, \
+                it must look them up again. Check the disk that holds --state-dir");
+            drop(fs::remove_file(&policy.local_file));
+        }
+        drop(turn);
+    });
+    drop(saved.await);
 }
