@@ -48,7 +48,7 @@ pub use authorities::{Authorities, PeerCertificate};
 mod verifier;
 
 mod trust;
-pub use trust::{chain, explain_tls_failure};
+pub use trust::{agent_reports_revocation, chain, explain_tls_failure};
 
 mod error;
 pub use error::{Attempt, Error};

@@ -21,6 +21,16 @@ const ALERT_AS_FRAME: &str = "frame with invalid size";
 /// The TLS alert with which a server rejects a revoked certificate.
 const REVOKED_ALERT: &str = "CertificateRevoked";
 
+/// Marks a revoked certificate in an error's text. An agent passes that text on in its answer to
+/// STATUS, which has no field for the cause, so the marker cannot be reworded.
+const REVOKED_MARKER: &str = " as revoked: ";
+
+/// Returns true if an agent's answer to STATUS reports that the node's certificate is revoked. For
+/// a direct call to the servers, use [`crate::Error::is_revoked`].
+pub fn agent_reports_revocation(reason: &str) -> bool {
+    reason.contains(REVOKED_MARKER)
+}
+
 /// A TLS failure that retrying cannot mend until a certificate is replaced.
 #[derive(Debug)]
 pub(crate) struct Distrust {
@@ -115,7 +125,7 @@ fn explain_alert(alert: &str, own: Option<&Path>) -> Option<String> {
             format!("rejected {own} as expired; renew it, or check both machines' clocks")
         }
         REVOKED_ALERT => format!(
-            "rejected {own} as revoked: get a new one, or ask an administrator to check `berthctl identity list` and the CA's CRL"
+            "rejected {own}{REVOKED_MARKER}get a new one, or ask an administrator to check `berthctl identity list` and the CA's CRL"
         ),
         "UnknownCA" | "DecryptError" => {
             format!("rejected {own}; check that it trusts the CA that signed this certificate")

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use berth_client::{Client, Options, TlsFiles, request_id};
+use berth_client::{Client, Options, TlsFiles, agent_reports_revocation, request_id};
 use berth_proto::v1::StatusRequest;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{
@@ -155,7 +155,13 @@ impl ClientCertificate {
             ..StatusRequest::default()
         };
         let status = async { Client::new(options)?.status(request).await };
-        status.await.is_err_and(|error| error.is_revoked())
+        match status.await {
+            Ok(status) => agent_reports_revocation(&status.reason),
+            Err(error) => {
+                let passed_on = error.refusal().map_or("", |refusal| &refusal.message);
+                error.is_revoked() || agent_reports_revocation(passed_on)
+            }
+        }
     }
 
     fn options(&self, probe: Probe<'_>) -> Options {

@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use crate::tls::{Authority, serial};
-use berth_client::{Client, Options, TlsFiles};
+use berth_client::{Client, Options, TlsFiles, agent_reports_revocation};
 use berth_proto::peer::v1::peer_client::PeerClient;
 use berth_proto::v1;
 use berth_proto::v1::facts_client::FactsClient;
@@ -138,7 +138,11 @@ impl Site {
         };
         let status = self.client(pair).status(request).await;
         status
-            .inspect_err(|error| assert!(error.is_revoked(), "{error}"))
+            .inspect_err(|error| {
+                assert!(error.is_revoked(), "{error}");
+                // An agent passes this text on to the program that renews its certificate.
+                assert!(agent_reports_revocation(&error.to_string()), "{error}");
+            })
             .is_ok()
     }
 
