@@ -66,7 +66,8 @@ impl Spool {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            if name.ends_with(DRAFT_SUFFIX) || name.starts_with('.') {
+            let final_name = name.strip_suffix(DRAFT_SUFFIX).unwrap_or_default();
+            if final_name.ends_with(".del") || name.starts_with('.') {
                 // Skip a draft, because the CNI plugin has not finished writing it. The plugin of
                 // 0.9.0 names its drafts with a leading dot.
                 continue;

@@ -24,7 +24,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     if (words.windows(2)).any(|pair| pair[0].ends_with(is_digit) && pair[1].starts_with(is_digit)) {
         return Err(format!("{text:?} has a number without a unit; {FORM}"));
     }
-    humantime::parse_duration(&text.trim().to_lowercase()).map_err(|error| match error {
+    // humantime knows this unit only by its short names.
+    let lower = text
+        .trim()
+        .to_lowercase()
+        .replace("milliseconds", "ms")
+        .replace("millisecond", "ms");
+    humantime::parse_duration(&lower).map_err(|error| match error {
         DurationError::UnknownUnit { unit, value, .. } if unit.is_empty() => {
             format!("{text:?} has no unit after {value}; {FORM}")
         }
@@ -59,6 +65,7 @@ mod tests {
             ("2 days", minutes(2 * 24 * 60)),
             ("1w", minutes(7 * 24 * 60)),
             ("500ms", Duration::from_millis(500)),
+            ("500 milliseconds", Duration::from_millis(500)),
             ("0", Duration::ZERO),
             ("0s", Duration::ZERO),
         ] {
