@@ -10,7 +10,6 @@ use berth_proto::v1::policies_server::Policies;
 use berth_proto::v1::{self, DeclaredFact, DeclaredState, WorkloadFact};
 use berthd_api::grpc::authorisation::Role;
 use berthd_api_admin::AdminService;
-use berthd_facts::declared::{CLAIM, RULE, TEMPLATE};
 use tonic::{Code, Status};
 
 /// A row that a user wants in the ledger, in the form of the request that creates it.
@@ -52,9 +51,9 @@ impl Resource {
     /// Returns "KIND/NAME" of the custom resource that would declare this row.
     pub fn object_name(&self) -> String {
         match self {
-            Self::Claim(claim) => format!("{CLAIM}/{}{}", claim.pod, claim.key),
-            Self::Template(template) => format!("{TEMPLATE}/{}", template.name),
-            Self::Rule(rule) => format!("{RULE}/{}", rule.name),
+            Self::Claim(claim) => format!("IPClaim/{}{}", claim.pod, claim.key),
+            Self::Template(template) => format!("IPClaimTemplate/{}", template.name),
+            Self::Rule(rule) => format!("PodNetworking/{}", rule.name),
         }
     }
 
