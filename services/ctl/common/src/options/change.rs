@@ -1,6 +1,7 @@
 //! The options of every command that changes something: a reason for the history, and a request ID
 //! that makes a retry safe.
 
+use berth_conventions::change_reason;
 use berth_proto::v1;
 use clap::Args;
 
@@ -43,7 +44,7 @@ impl Change {
 
 fn default_reason(user: Option<&str>) -> String {
     let user: String = user.unwrap_or("an unnamed user").chars().take(64).collect();
-    format!("berthctl by {user}")
+    change_reason::by_user(&user)
 }
 
 pub fn reason(text: &str) -> Result<String, String> {
