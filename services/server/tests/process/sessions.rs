@@ -1,12 +1,9 @@
 //! What a node's agent and an administrator say of a static pod, over the wire.
 
 use crate::claims::claim;
-use crate::facts::Source;
 use crate::harness::*;
-use crate::network::client;
 use crate::network_policy;
 use berth_proto::v1;
-use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::sessions_client::SessionsClient;
 
 fn opening(identity: &str) -> v1::OpenSessionRequest {
