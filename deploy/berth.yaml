@@ -2830,7 +2830,7 @@ spec:
 ---
 # Refuses a rollback to a release that cannot read the servers' data. The operator writes their cluster version to the ConfigMap
 # berth-version. Tools apply the other objects after a refusal, so the policy also covers those that the running release depends on.
-# The policy and its binding outlive the release, because older releases lack them, and a revert must not prune them.
+# The policy and its binding outlive the release, because reverting to a manifest without them must not prune them.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -2885,32 +2885,8 @@ spec:
       expression: >-
         variables.objects.map(o,
           int((variables.isWorkload ? o.spec.template : o).metadata.?annotations[?'berth.io/max-cluster-version'].orValue('0')))
-    # Recognises the charts before 0.8.0 by something that 0.8.0 added. Other objects are the same in 0.7.0 and 0.8.0, or nearly so.
-    - name: isBefore080
-      expression: >-
-        variables.objects.map(o,
-          o.kind == 'StatefulSet' ? o.spec.volumeClaimTemplates[0].spec.?storageClassName.orValue('') == 'berth' &&
-            !o.spec.template.spec.volumes.exists(v, v.name == 'berth-volumes') :
-          o.kind == 'DaemonSet' ? !o.spec.template.spec.containers.exists(c, c.name == 'install') :
-          o.kind in ['Role', 'ClusterRole'] ? o.metadata.name == 'berth-operator' &&
-            !o.rules.exists(r, r.?resourceNames.orValue([]).exists(name, name in ['berth-disks', 'cilium-config'])) :
-          o.metadata.name in ['vswitches.berth.io', 'ipclaims.berth.io'] &&
-            !o.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties.exists(field, field in ['autoAssign', 'egress']))
-    - name: byChart
-      expression: "[0, 1].map(i, variables.stated[i] > 0 ? variables.stated[i] : variables.isBefore080[i] ? 10 : 11)"
     - name: isChartTooOld
-      expression: >-
-        variables.byChart[0] < variables.needed &&
-        (variables.byChart[0] < variables.byChart[1] || variables.stated[0] < variables.stated[1])
-    - name: hasToleration
-      expression: >-
-        variables.objects.map(o, variables.isWorkload &&
-          o.spec.template.spec.?tolerations.orValue([]).exists(t, t.?key.orValue('') == 'berth.io/rollback-guard'))
-    # When Helm 3 repeats a refused rollback, it keeps the newer chart's annotation, but removes its toleration.
-    - name: isRepeated
-      expression: >-
-        variables.stated[0] > 0 && variables.hasToleration == [false, true] &&
-        dyn(request.options).?fieldManager.orValue('').startsWith('helm')
+      expression: variables.stated[0] < variables.needed && variables.stated[0] < variables.stated[1]
     # The release in the image's tag, such as 0.8 for v0.8.1-quick. It is empty for other tags.
     - name: releases
       expression: >-
@@ -2931,7 +2907,7 @@ spec:
         !object.metadata.?annotations[?'berth.io/guard-probe'].hasValue() ||
         params.metadata.resourceVersion != oldObject.metadata.resourceVersion
       message: the annotation berth.io/guard-probe is reserved for the operator's test of this policy; remove it
-    - expression: variables.isAllowed || !variables.isCurrent || !(variables.isChartTooOld || variables.isImageTooOld || variables.isRepeated)
+    - expression: variables.isAllowed || !variables.isCurrent || !(variables.isChartTooOld || variables.isImageTooOld)
       messageExpression: >-
         'this release of Berth cannot read the data, which have cluster version ' + string(variables.needed) + (
           request.resource.resource != 'statefulsets' ? '. Keep the newer release; see "Go back" in docs/operate/upgrades.md' :
