@@ -9,7 +9,10 @@ use std::process::Command;
 /// The object must not depend on the folder that it was built in.
 const FLAGS: &str = "-target bpfel -mcpu=v3 -O2 -g -fdebug-compilation-dir=. -Wall -Wextra -Werror";
 /// The C of the servers' tests, which has the same format.
-const TEST_SOURCE: &str = "../../server/tests/process/virtual_time.c";
+const TEST_SOURCES: [&str; 2] = [
+    "../../server/tests/process/stuck_disk.c",
+    "../../server/tests/process/virtual_time.c",
+];
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("bpf")
@@ -49,7 +52,8 @@ fn the_objects_are_built_from_the_sources() {
         .args(format)
         .args(&sources)
         .args(files(".h"))
-        .args(["--style=file:.clang-format", TEST_SOURCE]));
+        .arg("--style=file:.clang-format")
+        .args(TEST_SOURCES));
     let scratch = tempfile::tempdir().expect("a folder");
     for source in sources {
         let name = Path::new(&source).with_extension("o");

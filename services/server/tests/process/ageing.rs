@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 const MONTHS: u8 = 36;
@@ -61,11 +60,7 @@ impl Size {
 impl Cluster {
     fn start() -> Self {
         let folder = directory();
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/virtual_time.c");
-        let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-Wall", "-Wextra", "-Werror", source]);
-        compiler.arg("-o").arg(folder.path().join("time.so"));
-        assert!(compiler.arg("-ldl").status().expect("it runs").success());
+        preloaded_library("virtual_time.c", folder.path());
         fs::write(folder.path().join("months"), [0]).expect("written");
         let plan = Plan::new(3);
         let mut cluster = Self {
@@ -82,7 +77,7 @@ impl Cluster {
 
     fn spawn(&self, place: usize, flags: &[&str]) -> Berthd {
         let mut command = self.plan.command(place, 3);
-        command.env("LD_PRELOAD", self.folder.path().join("time.so"));
+        command.env("LD_PRELOAD", self.folder.path().join("virtual_time.so"));
         command.env("VIRTUAL_TIME_FILE", self.folder.path().join("months"));
         command.args(flags).arg("--tick-ms=50");
         command.args(["--snapshot-every-entries=100", "--snapshot-keep-entries=50"]);

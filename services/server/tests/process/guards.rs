@@ -96,14 +96,16 @@ async fn a_server_that_cannot_write_is_not_ready() {
 #[tokio::test]
 async fn a_stuck_write_does_not_prevent_the_exit() {
     let data = directory();
-    let berthd = Berthd::dev(data.path(), &[]);
-    // The server saves its refusals at shutdown. Opening a named pipe blocks until it has a reader.
-    let pipe = data
-        .path()
-        .join(format!("{}.new", berthd_leader::refusals::FILE));
-    rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).expect("a pipe");
+    let tools = directory();
+    let library = preloaded_library("stuck_disk.c", tools.path());
+    let switch = tools.path().join("stuck");
+    let variables = [("LD_PRELOAD", &library), ("STUCK_DISK_FILE", &switch)];
+    let variables = variables.map(|(name, path)| (name, path.to_str().expect("UTF-8")));
+    let berthd = Berthd::dev_with(data.path(), &[], &variables);
     let refused = berthd.allocator().await.allocate(add("web")).await;
     refused.expect_err("there is no vSwitch");
+    // The server saves its refusals at shutdown.
+    fs::write(switch, "").expect("written");
     let (is_success, log) = berthd.stop();
     assert!(!is_success && log.contains("check its data disk"), "{log}");
 }

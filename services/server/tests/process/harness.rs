@@ -8,7 +8,7 @@ pub use berth_testkit::polling::{PATIENCE, eventually, wait_for};
 use berth_testkit::process::{Process, Signal};
 use prost::Message;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::NamedTempFile;
 use tonic::Status;
@@ -164,6 +164,18 @@ pub fn command(servers: usize) -> Command {
     command.env_clear().envs(test_defaults(servers));
     command.args(["--log-format", "json"]);
     command
+}
+
+/// Compiles a C file of these tests into a library in `folder`, for `LD_PRELOAD`. Returns its path.
+pub fn preloaded_library(source: &str, folder: &Path) -> PathBuf {
+    let library = folder.join(source).with_extension("so");
+    let mut compiler = Command::new("cc");
+    compiler.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process"));
+    compiler.args([
+        "-shared", "-fPIC", "-Wall", "-Wextra", "-Werror", source, "-ldl", "-o",
+    ]);
+    assert!(compiler.arg(&library).status().expect("it runs").success());
+    library
 }
 
 /// A fresh directory.

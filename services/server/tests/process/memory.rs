@@ -57,6 +57,7 @@ async fn grow(directory: &Path, pods: Range<usize>) -> f64 {
                 uid: fact.uid,
             }),
             node: fact.node,
+            annotations: Some(v1::PodAnnotations::default()),
             ..add(&format!("{number:064x}"))
         };
         let mut allocator = allocator.clone();

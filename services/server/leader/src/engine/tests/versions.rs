@@ -207,22 +207,19 @@ fn delete_reporter() -> berth_domain::command::Proposal {
 }
 
 /// Promise: a leader raises an old ledger to cluster version 12 before it serves, and no further.
+/// The ledger is old because its first event sets version 7. Control: a ledger at 12 is left alone.
 #[test]
 fn an_old_ledger_is_raised_before_anything_is_served() {
     run(async {
-        let mut cluster = Cluster::begin_at(1, V7).await;
-        let (_, backend) = cluster.leader().await;
-        assert_eq!(backend.reads.versions().current(), V7, "the control");
-        drop(backend);
-        cluster.end(1).await;
-        cluster.upgrade(V13);
-        cluster.restart(1).await;
-        let (_, backend) = cluster.leader().await;
-        assert_eq!(backend.reads.versions().current(), V12);
-        let first = done(&backend, create_vswitch("z", "10.9.0.0/24", 0)).await;
-        assert_eq!(first.revision.0, 3, "only the two versions came before");
-        drop(backend);
-        cluster.shutdown().await;
+        for (stored, raises) in [(V7, 1), (V12, 0)] {
+            let cluster = Cluster::begin_at(1, stored).await;
+            let (_, backend) = cluster.leader().await;
+            assert_eq!(backend.reads.versions().current(), V12);
+            let first = done(&backend, create_vswitch("z", "10.9.0.0/24", 0)).await;
+            assert_eq!(first.revision.0, 2 + raises, "only versions came before");
+            drop(backend);
+            cluster.shutdown().await;
+        }
     });
 }
 
