@@ -123,12 +123,17 @@ pub const V12: ClusterVersion = ClusterVersion(12);
 /// - suspending an egress claim whose namespace was deleted, and
 /// - keeping a stray address that a tombstone covers.
 pub const V13: ClusterVersion = ClusterVersion(13);
+/// The lowest cluster version at which this release serves, which is that of release 0.9.0.
+///
+/// The ledger still applies entries of every earlier version. But a leader raises such a ledger to
+/// this version before it does anything else, so no other code has to know the earlier rules.
+pub const LOWEST_SERVED: ClusterVersion = V12;
 /// A cluster version that no release has yet. Test builds support it in order to rehearse an
 /// upgrade.
 pub const REHEARSAL: ClusterVersion = ClusterVersion(14);
 
-/// Returns the cluster versions that this release supports. The lower bound rises when a release
-/// drops support for an old log format.
+/// Returns the cluster versions that this release supports. The lower bound stays at 1, because
+/// the logs of every release must remain readable.
 pub fn supported_versions() -> VersionRange {
     VersionRange {
         lowest: V1,

@@ -25,12 +25,12 @@ pub use tls::TlsFiles;
 use berth_cloud::budget::Limits;
 use berth_cloud::id::RegionId;
 use berth_domain::id::{NodeName, NodePoolName};
-use berth_domain::version::ClusterVersion;
+use berth_domain::version::{ClusterVersion, LOWEST_SERVED};
 use berthd_allocator::cloud::ORPHAN_AFTER_MS;
 use berthd_allocator::sessions::Times;
 use berthd_facts::STALE_AFTER_MS;
 use berthd_replica::history::Retention;
-use berthd_replica::versions::{Hold, LOWEST_SERVED};
+use berthd_replica::versions::Hold;
 use std::path::PathBuf;
 use std::time::Duration;
 

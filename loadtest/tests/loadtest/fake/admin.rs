@@ -29,6 +29,22 @@ impl FakeAdmin for Fake {
         Ok(Response::new(VSwitch::default()))
     }
 
+    async fn get_v_switch(&self, _: Request<GetVSwitchRequest>) -> Reply<VSwitch> {
+        let bound = self.listed().len();
+        let counts = StateCounts {
+            bound: bound.to_string(),
+            cooling: "0".into(),
+            held: "0".into(),
+            idle: "0".into(),
+            free: (65_534_usize.saturating_sub(bound)).to_string(),
+            ..Default::default()
+        };
+        Ok(Response::new(VSwitch {
+            counts: vec![counts],
+            ..Default::default()
+        }))
+    }
+
     async fn register_node(&self, _: Request<RegisterNodeRequest>) -> Reply<Node> {
         Ok(Response::new(Node::default()))
     }

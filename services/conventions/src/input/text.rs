@@ -48,8 +48,8 @@ pub fn text(bytes: Vec<u8>) -> io::Result<String> {
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// Wraps a stream so that it yields UTF-8. A byte order mark selects UTF-16, and is removed. Without
-/// a mark, the bytes pass unchanged.
+/// Wraps a stream so that it yields UTF-8. A byte order mark selects UTF-16, and is removed.
+/// Without a mark, the bytes pass unchanged.
 pub fn text_stream<R: Read>(stream: R) -> impl Read {
     DecodeReaderBytesBuilder::new()
         .utf8_passthru(true)

@@ -28,7 +28,7 @@ pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
         return Err(invalid(
             "fenced_revision",
             "the agent has seen a newer revision of the ledger than the servers have, so they may have lost data or belong to another \
-             cluster; run `berthctl check`. The agent tries again by itself; restart it if it is older than 0.4.0",
+             cluster; run `berthctl check`. The agent tries again by itself",
         ));
     }
     session::check_boot(context, node, &command.boot)?;

@@ -45,7 +45,7 @@ use berth_domain::command::Command;
 use berth_domain::id::{NodeId, Revision, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::VSwitch;
-use berth_domain::version::ClusterVersion;
+use berth_domain::version::{ClusterVersion, LOWEST_SERVED};
 use berth_raft::driver::event::Event;
 use berth_raft::status::Role;
 use berthd_facts::Facts;
@@ -56,7 +56,7 @@ use berthd_replica::journal::{
 };
 use berthd_replica::machine::Effect;
 use berthd_replica::request::Request;
-use berthd_replica::versions::{self, LOWEST_SERVED};
+use berthd_replica::versions;
 use housekeeping::Housekeeping;
 use start::{AllocationSearch, TermSnapshot};
 use std::cell::Cell;

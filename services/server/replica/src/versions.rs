@@ -14,7 +14,7 @@ use crate::request::proposal;
 use berth_actors::{Address, Reply, Unanswered};
 use berth_domain::command::{Command, Proposal, SetClusterVersion};
 use berth_domain::id::{MemberId, NodeName, Principal, Reason};
-use berth_domain::version::{ClusterVersion, V1, V12, VersionRange, supported_versions};
+use berth_domain::version::{ClusterVersion, LOWEST_SERVED, V1, VersionRange, supported_versions};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -22,12 +22,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tracing::{Span, info};
-
-/// The lowest cluster version at which this release serves, which is that of release 0.9.0.
-///
-/// The ledger still applies entries of every earlier version. But a leader raises such a ledger to
-/// this version before it does anything else, so no other code has to know the earlier rules.
-pub const LOWEST_SERVED: ClusterVersion = V12;
 
 /// The cluster version and the versions that the members support, as known to this process. Clones
 /// share the same state.

@@ -8,9 +8,8 @@
 //! * `berth.leader`: serving if this replica is the leader and is ready. It is for load balancers
 //!   that should send only to the leader.
 
-use berth_domain::version::ClusterVersion;
+use berth_domain::version::{ClusterVersion, LOWEST_SERVED};
 use berth_raft::status::Role;
-use berthd_replica::versions::LOWEST_SERVED;
 use std::future::Future;
 use tokio::sync::watch;
 use tonic_health::ServingStatus;

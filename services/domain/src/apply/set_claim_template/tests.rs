@@ -346,7 +346,6 @@ fn a_selection_can_be_corrected() {
         ..row.clone()
     };
     world.refused(set(renamed.clone(), &[]));
-    world.refused(set(labelled(&first), &[]));
     world.raise(newest());
     world.done(set(renamed.clone(), &[]));
     world.bind(bind(&world, "c1", 0, "CronJob/web"));

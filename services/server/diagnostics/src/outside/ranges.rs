@@ -43,8 +43,8 @@ impl OutsideView<'_> {
                 .any(|candidate| candidate.addr().is_ipv4() == range.addr().is_ipv4())
             {
                 // The node has networks of this IP family, but none of them overlaps the range. A
-                // node that reports no such networks at all is not counted, because it may have no use
-                // for this family.
+                // node that reports no such networks at all is not counted, because it may have no
+                // use for this family.
                 elsewhere.push(&node.name);
             }
         }

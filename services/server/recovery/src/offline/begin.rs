@@ -8,13 +8,13 @@ use berth_domain::command::{Command, Header, Proposal, Recover, SetClusterVersio
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName, Principal, Reason, RequestId};
 use berth_domain::row::RecoveryKind;
+use berth_domain::version::LOWEST_SERVED;
 use berth_raft::start::{BOOTSTRAP_INDEX, initialize_cluster};
 use berth_store::directory::{Directory, Found, Options};
 use berth_store::history::{HistoryWriter, Record};
 use berthd_replica::backup::copy::LoadedCopy;
 use berthd_replica::codec::{SnapshotChunks, encode_clusters};
 use berthd_replica::history::record;
-use berthd_replica::versions::LOWEST_SERVED;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Who can apply what, and when that is enough.
 
 use super::*;
-use berth_domain::version::V13;
+use berth_domain::version::{V12, V13};
 
 fn seen(id: u64, is_active: bool) -> MemberView {
     MemberView {
@@ -15,6 +15,7 @@ fn seen(id: u64, is_active: bool) -> MemberView {
 #[test]
 fn everybody_counts() {
     let versions = Versions::new();
+    versions.set_current(V12);
     let two = MemberId(2);
     let members = [seen(1, false), seen(2, true)];
     assert_eq!(

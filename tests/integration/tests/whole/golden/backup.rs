@@ -30,7 +30,6 @@ fn succeeded(command: &mut Command) -> Output {
 }
 
 /// Promise: a release's backup has what the release said it has, and a server restored from it has every allocation and holding.
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_backup_of_every_release_is_restored() {
     let restored = super::sample(releases_with(BACKUP));

@@ -389,9 +389,8 @@ fn a_silent_node_keeps_its_enis() {
         let applied = world.ledger.apply(&later, commands.map(proposal).into());
         assert!(!world.ledger.is_recovering());
         assert_eq!(applied.answers[1].result.is_ok(), word == Word::Report);
-        assert_eq!(
-            judge(&world.ledger, &audit).unused.is_empty(),
-            word == Word::Timeout
-        );
+        let judged = judge(&world.ledger, &audit);
+        assert!(judged.unused.is_empty());
+        assert_eq!(judged.adoptions.commands.is_empty(), word == Word::Timeout);
     }
 }

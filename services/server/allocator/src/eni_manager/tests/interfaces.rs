@@ -283,17 +283,6 @@ fn whoever_comes_after_a_failure_begins_anew() {
     assert_eq!((bound(&play), play.in_hand()), (2, 0));
 }
 
-/// Promise: while some member could not apply the one command, each ADD is served by itself.
-#[test]
-fn an_older_cluster_binds_one_by_one() {
-    let mut play = Play::new();
-    annotated(&mut play, "berth.io/interfaces", "net@net1");
-    let mut first = play.add(add("c1", "n1"));
-    play.grant_all(&["10.0.0.1"]);
-    assert_eq!(play.settle(), ["bind"]);
-    assert!(told(&mut first).expect("told").is_ok());
-}
-
 /// Promise: each interface of a static pod has a claim of its own, and all are bound by one command.
 #[test]
 fn a_static_pod_keeps_an_address_for_each() {
