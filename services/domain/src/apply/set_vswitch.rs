@@ -11,7 +11,6 @@ use crate::ledger::vswitches::Entry;
 use crate::legacy;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Lease, Phase, VSwitch};
-use crate::version::V9;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -141,8 +140,8 @@ fn check_family(
                 Err(invalid(
                     field,
                     format!(
-                        "{} neither contains nor is inside the current CIDR {}; a cloud's vSwitch cannot move, nor can any before \
-                         cluster version {V9}, so create another vSwitch for that CIDR",
+                        "{} neither contains nor is inside the current CIDR {}; a cloud's vSwitch cannot move, \
+                         so create another vSwitch for that CIDR",
                         after.cidr, before.cidr
                     ),
                 ))

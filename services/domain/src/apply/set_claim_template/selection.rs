@@ -7,7 +7,6 @@ use crate::apply::{Context, invalid};
 use crate::legacy;
 use crate::outcome::Refusal;
 use crate::row::{ClaimState, ClaimTemplate};
-use crate::version::V9;
 use std::sync::Arc;
 
 pub(super) fn check(
@@ -28,8 +27,8 @@ pub(super) fn check(
             || before.vswitch != template.vswitch)
     {
         let reason = format!(
-            "claim template {name} is for {}; its vSwitch cannot be changed, and its workload only while no pod has a slot, from \
-             cluster version {V9} on; delete it first, or create another template",
+            "claim template {name} is for {}; its vSwitch cannot be changed, and its workload only while no pod has a slot; \
+             delete it first, or create another template",
             before.selection()
         );
         return Err(invalid("workload", reason));

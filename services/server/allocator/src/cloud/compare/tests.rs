@@ -359,6 +359,7 @@ fn a_silent_node_keeps_its_enis() {
         revision_jump: 1 << 40,
         unknown_nodes: false,
     }));
+    world.done(Command::NoteCloud(NoteCloud::TakeOver));
     let mut younger = there("eni-9");
     younger.primary = [10, 1, 0, 9].into();
     younger.secondary.clear();
@@ -389,8 +390,9 @@ fn a_silent_node_keeps_its_enis() {
         let applied = world.ledger.apply(&later, commands.map(proposal).into());
         assert!(!world.ledger.is_recovering());
         assert_eq!(applied.answers[1].result.is_ok(), word == Word::Report);
-        let judged = judge(&world.ledger, &audit);
-        assert!(judged.unused.is_empty());
-        assert_eq!(judged.adoptions.commands.is_empty(), word == Word::Timeout);
+        assert_eq!(
+            judge(&world.ledger, &audit).unused.is_empty(),
+            word == Word::Timeout
+        );
     }
 }

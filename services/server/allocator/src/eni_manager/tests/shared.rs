@@ -166,7 +166,7 @@ fn a_pod_keeps_its_slot() {
 #[test]
 fn a_pod_without_a_slot_waits() {
     let pods = [("web-a", WEB, &[][..]), ("web-b", WEB, &[])];
-    let (mut play, _session) = playing(1, Overflow::Wait, &pods);
+    let (mut play, mut session) = playing(1, Overflow::Wait, &pods);
     drop(play.add(add_pod("c1", "n1", "web-a")));
     play.settle();
     let mut waits = add_pod("c2", "n1", "web-b");
@@ -185,6 +185,13 @@ fn a_pod_without_a_slot_waits() {
         "{said}"
     );
     drop(play.del(del("c1", "n1")));
+    let gone = v1::PodFact {
+        namespace: "web".into(),
+        name: "web-a".into(),
+        gone: true,
+        ..v1::PodFact::default()
+    };
+    play.say(&mut session, Report::Pod(gone));
     play.settle();
     play.wake();
     assert!(told(&mut waits).is_none(), "its link may still be there");
@@ -210,6 +217,20 @@ fn a_pod_without_a_slot_waits() {
 #[test]
 fn an_ended_slot_is_made_anew() {
     let (mut play, _session) = playing(1, Overflow::Wait, &[("web-a", WEB, &[])]);
+    let set = SetClaimTemplate {
+        template: ClaimTemplate {
+            policy: Policy::OnScaleDown,
+            ..template(1, Overflow::Wait)
+        },
+        addresses: Vec::new(),
+        adopted: Vec::new(),
+    };
+    assert!(play.apply(Command::SetClaimTemplate(set)).result.is_ok());
+    // A policy ends only a claim that a pod has used.
+    drop(play.add(add_pod("c0", "n1", "web-a")));
+    play.settle();
+    drop(play.del(del("c0", "n1")));
+    play.settle();
     let claim = play.ledger.claims().next().expect("one").id;
     let end = DeleteClaim {
         claim,
