@@ -149,6 +149,10 @@ pub fn sources(tree: &Tree) -> Vec<String> {
         for (path, text) in inside {
             for package in door.packages {
                 let name = package.trim_end_matches('*').replace('-', "_");
+                // One search of the whole text is much faster than a search of each line.
+                if !text.contains(name.as_str()) {
+                    continue;
+                }
                 if text
                     .lines()
                     .any(|line| line.trim_start().starts_with(&format!("pub use {name}")))

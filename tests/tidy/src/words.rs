@@ -32,7 +32,8 @@ pub fn forbidden(tree: &Tree) -> Vec<String> {
         }
         let rust = path.ends_with(".rs");
         let words = EVERYWHERE.iter().chain(IN_RUST.iter().filter(|_| rust));
-        for (word, why) in words {
+        // One search of the whole text is much faster than a search of each line.
+        for (word, why) in words.filter(|(word, _)| text.contains(*word)) {
             let lines = text
                 .lines()
                 .enumerate()

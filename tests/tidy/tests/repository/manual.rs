@@ -8,9 +8,7 @@ use std::path::Path;
 use berth_tidy::tree::Tree;
 use berth_tidy::{readme, reference};
 
-fn repository() -> Tree {
-    Tree::of_this_repository().expect("the repository can be read")
-}
+use crate::repository;
 
 fn generated(tree: &Tree) -> Vec<(String, String)> {
     reference::pages(tree).unwrap_or_else(|error| panic!("{error}"))
@@ -20,7 +18,7 @@ fn generated(tree: &Tree) -> Vec<(String, String)> {
 #[test]
 fn the_reference_is_current() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for (path, text) in generated(&repository()) {
+    for (path, text) in generated(repository()) {
         if std::env::var_os("BERTH_REGENERATE").is_some() {
             std::fs::write(root.join(&path), &text).expect("the page can be written");
         }
@@ -37,7 +35,7 @@ fn the_reference_is_current() {
 #[test]
 fn monitored_metrics_are_in_the_reference() {
     let tree = repository();
-    let reference: String = generated(&tree).into_iter().map(|(_, text)| text).collect();
+    let reference: String = generated(tree).into_iter().map(|(_, text)| text).collect();
     let mut checked = 0;
     for (path, text) in tree.files().filter(|(path, _)| {
         path.starts_with("deploy/monitoring/") || *path == "deploy/chart/alerts.yaml"
@@ -59,5 +57,5 @@ fn monitored_metrics_are_in_the_reference() {
 /// Promise: a reader finds every page from the index.
 #[test]
 fn the_index_has_every_page() {
-    assert_eq!(readme::index(&repository()), Vec::<String>::new());
+    assert_eq!(readme::index(repository()), Vec::<String>::new());
 }

@@ -7,12 +7,12 @@ use berth_tidy::{
 };
 
 fn holds(check: fn(&Tree) -> Vec<String>) {
-    let tree = Tree::of_this_repository().expect("the repository can be read");
+    let tree = crate::repository();
     assert!(
         tree.files().count() > 50,
         "this is not the whole repository"
     );
-    let findings = check(&tree);
+    let findings = check(tree);
     assert!(
         findings.is_empty(),
         "{} findings:\n{}",
