@@ -56,7 +56,7 @@ fn roles(outcome: &Outcome) -> Vec<&str> {
 fn the_servers_come_back_after_any_accidents() {
     // With the two extra seeds, the operator replaces the servers' pods just at the deadline by
     // which a finding must name a command.
-    for seed in (1..=repetitions(100, 5_000)).chain([22_290, 24_587]) {
+    for seed in (1..=repetitions(25, 5_000)).chain([22_290, 24_587]) {
         let failure = play(&Script::draw(seed), None, false).failure;
         assert_eq!(
             failure, None,

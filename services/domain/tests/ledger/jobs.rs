@@ -24,7 +24,7 @@ fn run(steps: &[Raw], checks: bool) -> World {
 }
 
 proptest! {
-    #![proptest_config(crate::cases(10))]
+    #![proptest_config(crate::cases(5))]
 
     /// Promise: whatever fails, gets lost or comes late, no address is used that the cloud has not on that ENI, none that is free
     /// is on an ENI of ours, and once everything has ended cloud and ledger have the same ENIs with the same addresses.

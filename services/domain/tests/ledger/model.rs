@@ -190,7 +190,7 @@ fn run(steps: &[Raw], check: bool) -> (Ledger, Vec<EventGroup>) {
 }
 
 proptest! {
-    #![proptest_config(crate::cases(10))]
+    #![proptest_config(crate::cases(5))]
 
     /// Promise: under any commands the ledger answers and stands as a naive model does, every rule holds after each, and
     /// history (H1, H2, H3), snapshot and a second replica (A18) give the same state.

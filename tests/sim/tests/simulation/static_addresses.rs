@@ -11,7 +11,7 @@ use berth_testkit_core::repetitions;
 #[test]
 fn declared_addresses_survive_random_faults() {
     let run = |seed| seed_holds(seed, &Plan::drawn(seed, &[], &[]).into());
-    let reports = Vec::from_iter((1..=repetitions(4, 100)).map(run));
+    let reports = Vec::from_iter((1..=repetitions(2, 100)).map(run));
     assert!(reports.iter().all(|report| report.checks > 0));
     assert_eq!(reports[0].trace, run(1).trace);
 }

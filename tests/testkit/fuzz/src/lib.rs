@@ -8,6 +8,7 @@ use proptest::test_runner::RngSeed;
 /// The same cases in every run. `PROPTEST_RNG_SEED` chooses others, and `PROPTEST_CASES` more.
 pub fn seeded() -> ProptestConfig {
     ProptestConfig {
+        cases: berth_testkit_core::repetitions(64, 256),
         rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()

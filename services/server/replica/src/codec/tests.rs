@@ -45,6 +45,8 @@ fn group(changes: Vec<Change>) -> EventGroup {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(berth_testkit_core::repetitions(64, 256)))]
+
     /// Promise: an entry of any commands comes back as it was.
     #[test]
     fn entries_come_back(commands in prop::collection::vec(samples::command(), 0..20)) {

@@ -74,6 +74,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(berth_testkit_core::repetitions(48, 256)))]
+
     /// Promise: a node that changes between replicas, which cut their batches differently, has the ledger's state at each revision.
     #[test]
     fn snapshot_and_changes_give_the_ledger(steps in prop::collection::vec((step(), any::<[bool; 3]>()), 1..120), announce in 0..3_usize) {

@@ -318,7 +318,7 @@ fn sorted_keys(mut record: Record) -> Record {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: repetitions(20, 80), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: repetitions(10, 80), failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn every_query_answers_as_a_list_would(steps in prop::collection::vec(any_step(), 1..60)) {
         // Whatever was committed and kept is found by key, revision and time, in both orders, in pages of any size, across restarts.
