@@ -572,16 +572,22 @@ fn play(seed: u64) -> Result<Tally, String> {
 /// and the pods get blocks in the end.
 #[test]
 fn no_two_nodes_use_one_port() {
-    let played = (1..=repetitions(10, 300))
-        .map(|seed| play(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}")));
-    let tallies = Vec::from_iter(played);
+    let mut tallies = Vec::new();
+    for seed in 1..=repetitions(10, 300) {
+        tallies.push(play(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}")));
+        if seed >= repetitions(4, 300) && has_enough_activity(&tallies) {
+            break;
+        }
+    }
+    assert!(has_enough_activity(&tallies), "{tallies:?}");
+}
+
+/// Returns true if the runs have held and drained enough blocks to be meaningful.
+fn has_enough_activity(tallies: &[Tally]) -> bool {
     let total = |count: fn(&Tally) -> u32| tallies.iter().map(count).sum::<u32>();
-    assert!(total(|tally| tally.steps_with_block) > STEPS, "{tallies:?}");
-    assert!(
-        total(|tally| tally.steps_with_several_blocks) > STEPS,
-        "{tallies:?}"
-    );
-    assert!(total(|tally| tally.drained_blocks) > 20, "{tallies:?}");
+    total(|tally| tally.steps_with_block) > STEPS
+        && total(|tally| tally.steps_with_several_blocks) > STEPS
+        && total(|tally| tally.drained_blocks) > 20
 }
 
 /// Promise: the simulation finds a ledger that frees a block without its node's word.

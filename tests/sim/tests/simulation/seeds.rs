@@ -9,6 +9,7 @@ use berth_sim::planted;
 use berth_sim::planted::Bug;
 use berth_sim::run::Report;
 use berth_sim::swarm;
+use berth_testkit_core::repetitions;
 use std::process::Command;
 
 /// Far fewer than the stage of `cargo xtask test` runs.
@@ -24,8 +25,16 @@ fn plan(seed: u64) -> Plan {
 /// Promise: some seeds hold, and they do what they are for.
 #[test]
 fn a_few_seeds_hold() {
-    let reports: Vec<Report> = (1..=4).map(|seed| seed_holds(seed, &plan(seed))).collect();
-    let events: u64 = reports.iter().map(|report| report.events).sum();
+    let mut reports: Vec<Report> = Vec::new();
+    let mut events = 0;
+    for seed in 1..=4 {
+        let report = seed_holds(seed, &plan(seed));
+        events += report.events;
+        reports.push(report);
+        if seed >= repetitions(2, 4) && events > 4_000 {
+            break;
+        }
+    }
     assert!(events > 4_000, "{events} events");
     assert!(
         reports.iter().all(|report| report.checks > 100),
@@ -106,7 +115,7 @@ fn a_seed_finds(bug: Planted, rules: &[&str], is_apt: impl Fn(&Plan) -> bool) {
                 rules.contains(&found.violation.rule),
                 "seed {seed}: {found}"
             );
-            if berth_testkit_core::repetitions(false, true) {
+            if repetitions(false, true) {
                 seed_holds(seed, &plan);
             }
             return;

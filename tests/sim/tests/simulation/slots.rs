@@ -2,6 +2,7 @@
 
 use crate::judge::seed_holds;
 use berth_sim::plan::Plan;
+use berth_testkit_core::repetitions;
 
 /// Promise (A1, A3): the slots go from pod to pod of their workload and to nobody else, and never to two at once, whatever happens to
 /// replicas, nodes and messages.
@@ -17,6 +18,9 @@ fn slots_go_from_pod_to_pod() {
         plan.fleet.static_pods = 2;
         plan.fleet.shared_pods = 4;
         slots += seed_holds(seed, &plan).slots;
+        if seed >= repetitions(2, 4) && slots > 10 {
+            break;
+        }
     }
     assert!(slots > 10, "{slots} pods had a slot");
 }

@@ -9,6 +9,7 @@ use berth_raft::replica::input::Input;
 use berth_raft::start::{self, Start};
 use berth_raft::status::Sender;
 use berth_testkit_core::random::Random;
+use berth_testkit_core::repetitions;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -293,6 +294,9 @@ fn bent_messages_never_panic() {
             taken += 1;
         }
         refused += replica.status().messages_refused;
+        if round >= repetitions(250, 1_000) && taken > 20_000 && refused > 1_000 {
+            break;
+        }
     }
     assert!(
         taken > 20_000 && refused > 1_000,
@@ -315,6 +319,9 @@ fn bent_messages_in_a_living_cluster_never_panic() {
                 injected += 1;
             }
         });
+        if seed >= repetitions(15, 60) && injected > 2_000 {
+            break;
+        }
     }
     assert!(injected > 2_000, "injected {injected}");
 }

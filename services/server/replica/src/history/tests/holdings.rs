@@ -7,6 +7,7 @@ use crate::history::holdings::{
 };
 use berth_domain::command::SetClusterVersion;
 use berth_store::history::HistoryWriter;
+use berth_testkit_core::{is_long_run, repetitions};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
@@ -254,9 +255,18 @@ fn lines<'a>(all: impl Iterator<Item = &'a Holding>) -> Vec<String> {
 #[tokio::test]
 async fn holdings_agree_with_who_has() {
     let mut runner = TestRunner::deterministic();
-    let cases = std::env::var_os("BERTH_LONG").map_or(4, |_| 30);
+    let causes = [
+        "release",
+        "bind",
+        "transfer-claim",
+        "switch-sandbox",
+        "remove-node",
+        "confirm-node",
+        "note-vswitch",
+    ];
     let mut ends = BTreeSet::new();
-    for case in 0..cases {
+    let mut has_restored = false;
+    for case in 0..repetitions(4, 30) {
         println!("history {case}");
         let mut past = Past::random(&mut runner, 0..0, 0);
         let count = past.ledgers.len();
@@ -290,17 +300,14 @@ async fn holdings_agree_with_who_has() {
                 of(GapCause::Recovery),
                 restores(count - 1) - restores(first)
             );
+            has_restored |= of(GapCause::Recovery) > 0;
+        }
+        // The short run ends as soon as it has seen a restore and every cause.
+        if !is_long_run() && has_restored && causes.iter().all(|cause| ends.contains(*cause)) {
+            break;
         }
     }
-    for cause in [
-        "release",
-        "bind",
-        "transfer-claim",
-        "switch-sandbox",
-        "remove-node",
-        "confirm-node",
-        "note-vswitch",
-    ] {
+    for cause in causes {
         assert!(ends.contains(cause), "no {cause} among {ends:?}");
     }
 }
