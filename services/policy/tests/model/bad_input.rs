@@ -270,21 +270,27 @@ fn edits_coalesce() {
 #[test]
 fn a_huge_set_is_shared() {
     let mut both = two_pods(&ingress(everybody(), vec![]));
-    (2..100_000).for_each(|number| start(&mut both.0, number, &format!("n{}", number % 5_000)));
+    // The short run's 25,000 addresses still exceed both the change log and one message.
+    let nodes: u32 = berth_testkit_core::repetitions(1_250, 5_000);
+    let count = 20 * nodes;
+    (2..count).for_each(|number| start(&mut both.0, number, &format!("n{}", number % nodes)));
     let again = both.0.settle();
     assert!(again[0].sets[0].reset && again.iter().all(|update| update.encoded_len() < 80_000));
-    assert!(admits(&both, 99_999, 80) && !admits(&both, 100_000, 80));
+    assert!(admits(&both, count - 1, 80) && !admits(&both, count, 80));
     let model = &mut both.0.model;
-    let ids = (0..5_000).map(|number| (WatcherId(100 + number), format!("n{number}")));
+    let ids = (0..u64::from(nodes)).map(|number| (WatcherId(100 + number), format!("n{number}")));
     for (id, node) in ids.clone() {
         model.watch(id, &node);
         let bytes = model.updates(id, 1)[0].sets[0].added_ipv4.as_ptr();
         assert_eq!(bytes, again[0].sets[0].added_ipv4.as_ptr());
     }
     both.0.take_woken();
-    start(&mut both.0, 100_000, "there");
+    start(&mut both.0, count, "there");
     let woken = both.0.take_woken();
-    assert_eq!((woken.len(), both.0.model.sets_len()), (5_001, 1));
+    assert_eq!(
+        (woken.len(), both.0.model.sets_len()),
+        (nodes as usize + 1, 1)
+    );
     for id in woken {
         let updates = both.0.model.updates(id, 2);
         assert!(

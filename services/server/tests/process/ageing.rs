@@ -299,10 +299,14 @@ async fn three_years_leave_no_trace() {
     let created = cluster.client.create_vswitch(subnets).await;
     created.expect("a vSwitch");
     let mut sizes = Vec::new();
+    // With either period, the last two measurements have equally many failovers in their history.
+    let failover_months: u8 = repetitions(12, 6);
     for month in 1..=MONTHS {
         cluster.live(month).await;
-        if month % 6 == 2 {
-            cluster.fail_over(1 + usize::from(month / 6 % 2)).await;
+        if month % failover_months == 2 {
+            cluster
+                .fail_over(1 + usize::from(month / failover_months % 2))
+                .await;
         }
         if [3, FILLED_MONTH, MONTHS].contains(&month) {
             sizes.push(cluster.size(month).await);

@@ -14,7 +14,8 @@ fn the_plugin_is_measured_after_a_fill() {
     let output = Command::new(program("berth-bench"))
         .current_dir(folder.path())
         .args(["plugins", "--endpoints", &cluster.endpoints()[0]])
-        .args("--levels 0,200 --rounds 1 --calls 100 --seconds 20".split(' '))
+        .args(["--levels", berth_testkit::repetitions("200", "0,200")])
+        .args("--rounds 1 --calls 100 --seconds 20".split(' '))
         .args("--host-local absent --data . --json report.json".split(' '))
         .arg("--berth-cni")
         .arg(program("berth-cni"))
@@ -23,7 +24,8 @@ fn the_plugin_is_measured_after_a_fill() {
     assert!(output.status.success(), "{output:?}");
     let report = std::fs::read(folder.path().join("report.json")).expect("a report");
     let report: Value = serde_json::from_slice(&report).expect("JSON");
-    let filled = &report["levels"][1];
+    let levels = report["levels"].as_array().expect("levels");
+    let filled = levels.last().expect("a level");
     assert_eq!(filled["in_use"], 200, "{report}");
     assert_eq!(filled["plugins"][0]["failed"], json!({}), "{report}");
 }

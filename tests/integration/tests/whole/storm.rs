@@ -42,13 +42,15 @@ fn all_keep_their_addresses() {
 /// Promise: the same by Kubernetes' word that the nodes are out of service.
 #[test]
 fn by_the_word_of_kubernetes() {
+    let pods: u32 = repetitions(100, 200);
     let stormed = storm(|endpoints| Storm {
         notice: DeathNotice::OutOfService,
-        pods: 200,
+        pods,
         ..ten_of_fifty(endpoints)
     });
     let text = stormed.text();
-    assert!(stormed.passed() && stormed.pods == [200, 40], "{text}");
+    assert!(stormed.passed(), "{text}");
+    assert_eq!(stormed.pods, [pods, pods / 5].map(u64::from), "{text}");
 }
 
 /// Promise (negative control): were the nodes alive when they are said to be dead, each of their pods' addresses would be found doubled.

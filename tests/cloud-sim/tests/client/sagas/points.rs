@@ -189,14 +189,20 @@ fn a_crash_at_any_point() {
 /// Promise: a fault and a crash together, at any two points, do no harm either.
 #[test]
 fn a_fault_and_a_crash() {
-    let every = berth_testkit_core::repetitions(47, 1);
-    let mut is_tried = (0..every).map(|number| number == 0).cycle();
+    // The short run takes samples. Five shares no factor with the number of faults, so every kind
+    // of fault is still tried.
+    let one_in = |every: u32| (0..every).map(|number| number == 0).cycle();
+    let mut is_fault_tried = one_in(berth_testkit_core::repetitions(5, 1));
+    let mut is_crash_tried = one_in(berth_testkit_core::repetitions(13, 1));
     for saga in SAGAS {
         for (action, _) in calls(saga).into_iter().filter(|(_, number)| *number == 1) {
             for fault in FAULTS {
+                if is_fault_tried.next() == Some(false) {
+                    continue;
+                }
                 let alone = run(saga, |world| script(world, action, 1, fault));
                 for crash in crashes(&alone, &[20_000]) {
-                    if is_tried.next() == Some(false) {
+                    if is_crash_tried.next() == Some(false) {
                         continue;
                     }
                     run(saga, |world| {

@@ -189,9 +189,13 @@ fn set_policy(story: &mut Story, policy: Policy) {
 fn one_life_cycle() {
     let orders = orders();
     assert_eq!(orders.len(), 42);
-    // The cases share the orders out, except in the long run.
-    let stride = std::env::var_os("BERTH_LONG").map_or(7, |_| 1);
-    for (number, case) in cases().into_iter().enumerate() {
+    // The cases share the orders out, except in the long run. Each policy has at least 16 cases in
+    // a row, so it meets every order. The stride is odd because cases with and without an agent
+    // alternate.
+    let stride = std::env::var_os("BERTH_LONG").map_or(15, |_| 1);
+    let mut by_policy = cases();
+    by_policy.sort_by_key(|case| POLICIES.iter().position(|policy| *policy == case.policy));
+    for (number, case) in by_policy.into_iter().enumerate() {
         let mut story = started(case);
         story.pass(1);
         let claim = story.claim();
