@@ -156,8 +156,13 @@ async function changes() {
 
 async function liveHistory() {
   await page.goto(`${members[follower].url}#/history`);
-  await press("button", "Show older");
-  await page.locator(".timeline > li").nth(99).waitFor();
+  // A busy server ends a page early, so the number of pages varies.
+  const events = page.locator(".timeline > li");
+  await events.first().waitFor();
+  for (let shown = await events.count(); shown < 100; shown = await events.count()) {
+    await press("button", "Show older");
+    await events.nth(shown).waitFor();
+  }
   await type("Words", "note-vswitch");
   await press("button", "Filter");
   await page.locator(".timeline > li").nth(99).waitFor({ state: "detached" });
