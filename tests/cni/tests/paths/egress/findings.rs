@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::World;
-use berth_cni_tests::paths::egress::{CLAIM, SELECTED, spec};
+use berth_cni_tests::paths::egress::{CLAIM, SELECTED, ports_of, spec};
 use berth_cni_tests::paths::kubernetes::{Kubernetes, pod};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::EgressSpec;
@@ -14,6 +14,8 @@ use berth_testkit::shell::run;
 
 use super::{keep_silent_udp_flows, seen_as};
 use crate::outside::routes::office;
+
+const NO_MORE_PORTS: &str = "has granted it no more";
 
 fn check(world: &World) -> String {
     let endpoints = world.cluster.endpoints();
@@ -44,13 +46,21 @@ fn shortages_and_mistakes_are_reported() {
         assert!(!sound.contains("egress claim"), "{sound}");
 
         // The first node has all ports but the reserve, so it cannot get many more.
+        // The leader may still grant some after a burst of calls, so a new grant gets a new burst.
         let partner = world.partner()[0];
-        first.inside(|| {
-            for port in 1_024..56_000 {
-                let socket = UdpSocket::bind((first.addresses[0], port)).expect("a free port");
-                socket.send_to(&[], partner).expect("sent");
-            }
-        });
+        while !check(&world).contains(NO_MORE_PORTS) {
+            let granted = || ports_of(&kubernetes.egress().blocks, 0);
+            let filled = granted();
+            first.inside(|| {
+                for port in 1_024..=u16::MAX {
+                    let socket = UdpSocket::bind((first.addresses[0], port)).expect("a free port");
+                    socket.send_to(&[], partner).expect("sent");
+                }
+            });
+            until("a shortage, or other ports", || {
+                granted() != filled || check(&world).contains(NO_MORE_PORTS)
+            });
+        }
         let rival = kubernetes.set_egress("default/shop/egress=rival", spec());
         let Report::Pod(mut on_host) = pod(0, "on-host", &[("app", SELECTED)]) else {
             panic!("no pod")
@@ -64,7 +74,6 @@ fn shortages_and_mistakes_are_reported() {
         );
         world.outside.inside(|| run("nft", &[&source_guard]));
         for words in [
-            "has granted it no more",
             "both select the pod",
             "remove hostNetwork",
             &format!("but not its pings from {}", rival[0]),
