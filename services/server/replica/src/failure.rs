@@ -18,8 +18,8 @@ use std::sync::Arc;
 /// all three.
 pub fn advice_to_widen(vswitch: &VSwitchName) -> String {
     format!(
-        "widen its cidr (in the Helm value `subnets` if it is listed there, else with `kubectl edit vswitch {vswitch}`, or without such \
-         an object with `berthctl vswitch set {vswitch} --cidr CIDR`)"
+        "widen its cidr (in the Helm value `subnets` or `defaultSubnet` if it is set there, else with `kubectl edit vswitch {vswitch}`, \
+         or without such an object with `berthctl vswitch set {vswitch} --cidr CIDR`)"
     )
 }
 
