@@ -12,8 +12,8 @@ use crate::programs::{berthctl, client, world};
 /// More than a page has (500), and the second page is not the last either.
 const ALLOCATIONS: usize = 1_101;
 const VSWITCHES: usize = 520;
-/// Calls at once.
-const IN_FLIGHT: usize = 64;
+/// The calls at once. With many more, a busy server would not answer the last within its 10 s.
+const IN_FLIGHT: usize = 16;
 
 fn sandbox(number: usize) -> AllocateRequest {
     AllocateRequest {
