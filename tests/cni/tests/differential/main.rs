@@ -26,7 +26,7 @@ use sequence::{BATCH, Event, Host, ROUNDS, SERVICES, Service};
 const SHORT_RUN: u64 = 40;
 /// So many sequences of the short run meet the settings.
 const SHORT_REPLAY: usize = 10;
-const SHORT_SETTINGS: usize = 4;
+const SHORT_SETTINGS: usize = 10;
 const LONG_RUN: u64 = 1_000;
 /// A run that lacks one of these has compared too little, or has not used eBPF.
 const EXPECTED: [&str; 10] = [
