@@ -131,7 +131,8 @@ kubectl delete statefulsets,ipclaimtemplates --all --cascade=foreground >/dev/nu
 
 step "the README's first example"
 example=$(sed -n '/^start_db() {/,/^kubectl uncordon/p' "$readme")
-places=$(bash -euo pipefail -c "${example//nginx:alpine/localhost/busybox:1}" | grep -E '^[a-z0-9-]+ +[0-9.]+$')
+# A new shell would lack the function kubectl, which runs inside the cluster's network.
+places=$(eval "${example//nginx:alpine/localhost/busybox:1}" | grep -E '^[a-z0-9-]+ +[0-9.]+$')
 [ "$(awk '{ nodes[$1]; addresses[$2] } END { print length(nodes), length(addresses) }' <<<"$places")" = "2 1" ] ||
   fail "the pod should have one address on two nodes, but had: $places"
 kubectl delete pod db >/dev/null
