@@ -229,6 +229,8 @@ impl Site {
         let begun = Instant::now();
         let syncs_before = self.count_syncs();
         thread::sleep(OBSERVED_FOR);
+        // The agents' calls all end together, which can be after that period on a busy machine.
+        until("an agent syncs", || self.count_syncs() > syncs_before);
         let syncs = self.count_syncs() - syncs_before;
         let limit = SYNCS_PER_S_MAX * begun.elapsed().as_secs_f64();
         assert!(
