@@ -35,7 +35,7 @@ terms! {
     Phase { Running, Succeeded, Failed, Released }
     /// The type of a condition in an object's status.
     ConditionType { Ready, PodScheduled, Complete, Failed, Approved, Denied }
-    /// Whether a condition holds.
+    /// The status of a condition.
     ConditionStatus { True, False, Unknown }
     /// The type of a Node's address.
     NodeAddressType {
@@ -56,9 +56,9 @@ terms! {
     StrategyType { Recreate }
     /// The operator of a toleration, or of a requirement in a node selector.
     Comparison { In, NotIn, Exists, DoesNotExist, Gt, Lt }
-    /// What a taint does to pods that do not tolerate it.
+    /// A taint's effect on pods that do not tolerate it.
     TaintEffect { PreferNoSchedule }
-    /// What the API server does if a webhook does not answer.
+    /// The API server's reaction to a webhook that does not answer.
     FailurePolicy { Ignore }
     /// A cause that the API server gives for refusing a request.
     RefusalCause { NamespaceTerminating }

@@ -22,7 +22,7 @@ const HEAD_BYTES: u64 = 64 << 10;
 /// an address when the exported period began.
 pub(super) const STANDING: u64 = 0;
 
-/// What a row is about.
+/// The kind of thing that a row describes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RowKind {
     Address,

@@ -63,7 +63,7 @@ pub struct Row {
     pub kind: ObjectKind,
     /// The name, CIDR or address range of the object that the row describes.
     pub name: String,
-    /// What the import does with the row.
+    /// The import's action for this row.
     #[serde(serialize_with = "as_text")]
     pub action: RowAction,
     /// The reason why the row was refused or skipped.

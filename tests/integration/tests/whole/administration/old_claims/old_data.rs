@@ -23,7 +23,7 @@ const CLUSTER: &str = "dev-old";
 const MEMBER: u64 = 1;
 const NODE: &str = "worker-1";
 
-/// Whether the directory still has the events that led to its ledger.
+/// The state of the directory's history: with or without the events that led to its ledger.
 pub enum History {
     Kept,
     Expired,
