@@ -103,8 +103,7 @@ impl Session {
         self.epoch().is_some()
     }
 
-    /// Waits for a session, and returns its epoch. Returns `None` if there is no session by the
-    /// deadline.
+    /// Waits for a session, and returns its epoch. Returns `None` if the deadline passes first.
     pub async fn epoch_by(&self, deadline: Instant) -> Option<u64> {
         let mut state = self.state.subscribe();
         let open = state.wait_for(|state| state.epoch(boot_time_ms()).is_some());

@@ -81,8 +81,8 @@ pub fn pod_prefix(workload: &str) -> Option<String> {
 }
 
 /// Returns true if this owner is known to give every pod a new name. Other owners, such as database
-/// operators, may reuse names. Stored rows depend on this list, so changing it needs a new cluster
-/// version.
+/// operators, may reuse names. Stored rows depend on this list, so changing it needs
+/// a new cluster version.
 pub fn renames_pods(owner: &str) -> bool {
     use WorkloadKind::*;
     matches!(
@@ -130,8 +130,7 @@ fn is_spelling_of(typed: &str, kind: &str) -> bool {
 }
 
 impl WorkloadKind {
-    /// Returns the kind of an owner "KIND/NAME" in Kubernetes' spelling, or `None` if the kind is
-    /// unknown.
+    /// Returns the kind of an owner "KIND/NAME" in Kubernetes' spelling, or `None` for other kinds.
     pub fn of(owner: &str) -> Option<Self> {
         Self::named(split(owner).0)
     }

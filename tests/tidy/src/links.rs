@@ -40,8 +40,7 @@ pub fn to_the_manual(tree: &Tree) -> Vec<String> {
     findings
 }
 
-/// Returns true if the path is a file or a folder. A page must also have the anchor, unless that is
-/// empty.
+/// Returns true if the path is a file or a folder. If an anchor is given, a page must have it.
 fn exists(tree: &Tree, path: &str, anchor: &str) -> bool {
     match tree.text(path) {
         Some(text) if path.ends_with(".md") && !anchor.is_empty() => {

@@ -37,7 +37,7 @@ impl Kind {
     }
 }
 
-/// The effect of a command on a ledger entry.
+/// The kind of change that a berthctl command makes to a vSwitch, a claim or another record.
 #[derive(Clone, Copy, PartialEq)]
 enum Action {
     Set,

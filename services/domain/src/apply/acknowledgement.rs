@@ -81,8 +81,8 @@ mod tests {
         Command::Acknowledge(Acknowledge { row: row.into() })
     }
 
-    /// Promise: acknowledgements outlive a snapshot and are limited in number; ended ones make
-    /// room.
+    /// Promise: acknowledgements outlive a snapshot and are limited in number. An
+    /// acknowledgement that has ended no longer counts against the limit.
     #[test]
     fn acknowledgements_are_stored_and_bounded() {
         let mut world = World::new();

@@ -98,8 +98,7 @@ mod tests {
     use crate::apply::testing::*;
     use crate::command::Command;
 
-    /// Promise (A11): cooling can end early, but never while the last holder's link may still be
-    /// there.
+    /// Promise (A11): cooling can end early, but not while the last holder's link may exist.
     #[test]
     fn cooling_ends_early_only_after_the_link_is_gone() {
         let mut world = World::new();

@@ -35,8 +35,8 @@ mod tests {
         })
     }
 
-    /// Promise: an endpoint is written once, is hashed, and outlives a new registration and a
-    /// snapshot.
+    /// Promise: an endpoint is written once, and is hashed. It outlives a new
+    /// registration and a snapshot.
     #[test]
     fn an_endpoint_is_written_once_and_kept() {
         let mut world = World::new();

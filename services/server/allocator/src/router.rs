@@ -560,8 +560,8 @@ impl Handler<Turn> for Router {
 
 impl Handler<FirstVersionSettled> for Router {
     fn handle(&mut self, settled: FirstVersionSettled, context: &mut Context<Self>) {
-        // If the raise has failed, the next snapshot shows the old version, and it is proposed
-        // again.
+        // If the raise has failed, the next snapshot shows the old version. The router then
+        // proposes the raise again.
         self.ask_for_start_later(settled.number, context);
     }
 }

@@ -138,7 +138,7 @@ fn assert_shown_in_the_console(world: &mut World) {
 }
 
 /// Promise: calls count once on shared ENIs, and between pods whose packets bypass their nodes. Such a pod's last call outlives it.
-/// In the long run, the console shows the agents' flows and denials.
+/// The long run also checks that the console shows the agents' flows and denials.
 #[test]
 fn calls_count_on_enis() {
     let mut world = World::in_vpc(&["--mode exclusive", "--mode shared", "--mode exclusive"]);

@@ -1,8 +1,8 @@
 //! Three real servers go from one version to the next and back, one by one, under load.
 //!
 //! The next version is `berthd-planted`, told to apply one cluster version more than this release.
-//! To go from 0.9.0 to this release, put that `berthd` into a folder, and this one beside it as
-//! `berthd-planted`:
+//! To test the upgrade from 0.9.0, copy that release's `berthd` into a folder. Copy today's
+//! `berthd` into the same folder, with the name `berthd-planted`:
 //! `BERTH_BIN_DIR=FOLDER cargo test -p berth-integration --test whole upgrade:: -- --nocapture`
 
 mod load;

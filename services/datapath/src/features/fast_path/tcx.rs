@@ -34,8 +34,7 @@ impl Tcx {
 
     /// Returns the directory for an interface's pinned attachments.
     ///
-    /// The names must stay as they are, because the pins outlive the agent across an upgrade and a
-    /// rollback.
+    /// The names must not change, because the pins outlive an agent's upgrade and its rollback.
     fn pins(&self, link: u32, role: Role) -> PathBuf {
         let prefix = if role == Role::Pod { "" } else { "outside-" };
         self.folder.join(format!("{prefix}{link}"))

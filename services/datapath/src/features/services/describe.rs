@@ -85,8 +85,7 @@ struct Limits {
 }
 
 impl Limits {
-    /// Reads the restrictions from the pinned eBPF maps. Returns `None` if the node has no
-    /// kube-proxy.
+    /// Reads the restrictions from the pinned eBPF maps. Returns `None` without kube-proxy.
     fn read(folder: &Path) -> Result<Option<Self>, Error> {
         let plain = PLAIN_PODS.open(folder)?;
         let unrouted = NO_FALLBACK.open(folder)?;

@@ -81,7 +81,7 @@ fn a_rule_closes_its_new_vswitch() {
     }
 }
 
-/// Promise: what an administrator has set stays.
+/// Promise: Berth never changes an `auto_assign` that an administrator has set.
 #[test]
 fn the_setting_wins() {
     let mut world = World::new();

@@ -27,8 +27,8 @@ fn set_endpoint(world: &mut World, address: &str) {
     }));
 }
 
-/// Promise: settings come with the vSwitch in one revision, and outlive other changes and a
-/// snapshot.
+/// Promise: a vSwitch and its settings are created in one revision. The settings outlive
+/// other changes and a snapshot.
 #[test]
 fn settings_are_stored() {
     let mut world = World::new();

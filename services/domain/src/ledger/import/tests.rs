@@ -118,8 +118,8 @@ fn thousands_of_reservations_fit_a_snapshot() {
     assert_eq!(restored.counts(id), world.ledger.counts(id));
 }
 
-/// Promise: the oldest ranges of networks make room for new ones, and all come back from a
-/// snapshot.
+/// Promise: the oldest ranges of networks make room for new ones. A snapshot
+/// keeps all remaining ranges.
 #[test]
 fn ranges_of_networks_are_bounded_and_restored() {
     let mut world = World::new();

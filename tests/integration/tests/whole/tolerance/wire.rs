@@ -109,7 +109,7 @@ fn present() -> DescriptorPool {
     DescriptorPool::decode(DESCRIPTORS).expect("descriptors")
 }
 
-/// Promise: every method, field and number of the previous release means what it meant.
+/// Promise: every method and field of the previous release keeps its name, number and type.
 #[test]
 fn the_wire_keeps_its_meaning() {
     assert_eq!(changes(&previous_wire(), &present()), Vec::<String>::new());

@@ -116,8 +116,8 @@ fn fact(pod: &str) -> v1::PodFact {
     }
 }
 
-/// Promise: a pod of any controller that keeps names gets its slot again. The control: generated
-/// names.
+/// Promise: a pod of any controller that keeps names gets its slot again. The control uses
+/// pods with generated names.
 #[test]
 fn a_name_gets_its_last_slot() {
     for (owner, slot) in [("StrimziPodSet/db", 2), ("Deployment/db", 0)] {

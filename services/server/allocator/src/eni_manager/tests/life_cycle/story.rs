@@ -38,7 +38,7 @@ impl Story {
         Self::at_version(case, V12)
     }
 
-    /// The same at an older cluster version, which only a case without a pool can have.
+    /// Starts the story at an older cluster version. The case must have no pool.
     pub fn at_version(case: Case, version: ClusterVersion) -> Self {
         let (play, address) = match case.mode {
             Some(mode) => (pooled_in(mode, 3), ip("10.2.0.9")),
