@@ -112,8 +112,7 @@ async function ipv6() {
   await see("Rows 1 to 1 of 1.");
 }
 
-// The answers are changed on their way: one fails, and one names as many parts as a map can.
-async function neverSilentlyPartial() {
+async function failedPageIsReported() {
   const isLaterPage = (route) => route.request().postDataJSON().page_token;
   await page.route("**/*ListAllocations", (route) => (isLaterPage(route) ? route.abort() : route.continue()));
   await visit("cidr=10.8.0.0/16");
@@ -121,19 +120,30 @@ async function neverSilentlyPartial() {
   assert.ok(await page.getByRole("button", { name: "CSV" }).isDisabled());
   await page.unrouteAll();
   await see("of 599.");
+}
+
+// Runs in the page. Makes every IPv6 map name 256 parts, which is the server's limit. The page then reads all 256 maps in
+// turn. `page.route` would pass each of them through Node.js, which takes minutes on a busy machine.
+function scatterIpv6Addresses() {
+  const fetchFromServer = fetch;
   let map;
-  await page.route("**/*GetAddressMap", async (route) => {
-    // The page before, of IPv4, asks for its map until it is replaced.
-    if (!route.request().postDataJSON().cidr.includes(":")) return route.continue();
-    map ??= await (await route.fetch()).json();
-    await route.fulfill({ json: { ...map, blocks: Array(256).fill("fd00:8::/112") } });
-  });
+  globalThis.fetch = async (path, options) => {
+    const isIpv6Map = path.endsWith("GetAddressMap") && JSON.parse(options.body).cidr.includes(":");
+    if (!isIpv6Map) return fetchFromServer(path, options);
+    map ??= await (await fetchFromServer(path, options)).json();
+    return { ok: true, json: async () => ({ ...map, blocks: Array(256).fill("fd00:8::/112") }) };
+  };
+}
+
+async function incompleteListIsReported() {
+  await page.evaluate(scatterIpv6Addresses);
   await visit("cidr=fd00:8::/64");
   await see("This list is incomplete.");
   const [name, lines] = await exported();
   assert.equal(name, "pods-ipv6-incomplete.csv");
   assert.match(lines.at(-1), /Incomplete.*Above fd00:8::ffff/);
-  await page.unrouteAll({ behavior: "ignoreErrors" });
+  // Leaving the page restores `fetch`.
+  await page.goto("about:blank");
 }
 
 async function roles() {
@@ -159,4 +169,4 @@ async function roles() {
   await audit("no-access");
 }
 
-await run([list, sortAndFilter, freeBlocks, colours, ipv6, neverSilentlyPartial, roles]);
+await run([list, sortAndFilter, freeBlocks, colours, ipv6, failedPageIsReported, incompleteListIsReported, roles]);
