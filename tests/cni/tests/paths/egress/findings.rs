@@ -15,6 +15,9 @@ use berth_testkit::shell::run;
 use super::{keep_silent_udp_flows, seen_as};
 use crate::outside::routes::office;
 
+/// The leader keeps 8,064 of an address's 64,512 ports for new nodes. If the first node gets this
+/// many ports, 4,032 are left for the second node.
+const FIRST_NODES_PORTS: u32 = 52_416;
 const NO_MORE_PORTS: &str = "has granted it no more";
 
 fn check(world: &World) -> String {
@@ -34,33 +37,17 @@ pub(super) fn with_ports(ports_per_node: u32) -> EgressSpec {
 #[test]
 fn shortages_and_mistakes_are_reported() {
     with_vxlan(|| {
-        let world = office("vxlan", 2);
+        let mut world = office("vxlan", 2);
         keep_silent_udp_flows(&world);
         world.announce_on_link();
         let kubernetes = Kubernetes::start(&world, Vec::new());
-        let shared = kubernetes.set_egress(CLAIM, with_ports(64_512));
-        let first = kubernetes.run(&world, 0, "first", SELECTED);
+        let shared = kubernetes.set_egress(CLAIM, with_ports(FIRST_NODES_PORTS));
+        let _first = kubernetes.run(&world, 0, "first", SELECTED);
         let second = kubernetes.run(&world, 1, "second", SELECTED);
         kubernetes.wait_for_egress(&["first", "second"]);
         let sound = check(&world);
         assert!(!sound.contains("egress claim"), "{sound}");
 
-        // The first node has all ports but the reserve, so it cannot get many more.
-        // The leader may still grant some after a burst of calls, so a new grant gets a new burst.
-        let partner = world.partner()[0];
-        while !check(&world).contains(NO_MORE_PORTS) {
-            let granted = || ports_of(&kubernetes.egress().blocks, 0);
-            let filled = granted();
-            first.inside(|| {
-                for port in 1_024..=u16::MAX {
-                    let socket = UdpSocket::bind((first.addresses[0], port)).expect("a free port");
-                    socket.send_to(&[], partner).expect("sent");
-                }
-            });
-            until("a shortage, or other ports", || {
-                granted() != filled || check(&world).contains(NO_MORE_PORTS)
-            });
-        }
         let rival = kubernetes.set_egress("default/shop/egress=rival", spec());
         let Report::Pod(mut on_host) = pod(0, "on-host", &[("app", SELECTED)]) else {
             panic!("no pod")
@@ -83,5 +70,18 @@ fn shortages_and_mistakes_are_reported() {
         let accepted = format!("but not its pings from {}", shared[0]);
         assert!(!check(&world).contains(&accepted));
         assert_eq!(seen_as(&world, &second), shared, "the older claim wins");
+
+        // Without its agent, the first node cannot give ports back, so the second gets no more.
+        world.nodes[0].agent.kill();
+        assert_eq!(ports_of(&kubernetes.egress().blocks, 1).len(), 4_032);
+        assert!(!check(&world).contains(NO_MORE_PORTS));
+        let partner = world.partner()[0];
+        second.inside(|| {
+            for port in (1_024..).take(4_032) {
+                let socket = UdpSocket::bind((second.addresses[0], port)).expect("a free port");
+                socket.send_to(&[], partner).expect("sent");
+            }
+        });
+        until(NO_MORE_PORTS, || check(&world).contains(NO_MORE_PORTS));
     });
 }
