@@ -1,7 +1,7 @@
 //! `berthctl flows` on a real server, which asks the test in an agent's place.
 
 use crate::world::*;
-use berth_client::{FactsSession, FactsSource};
+use berth_client::{Client, FactsSession, FactsSource};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::*;
 use berth_testkit::polling::{PATIENCE, wait_for};
@@ -55,6 +55,25 @@ fn record(source: &str, destination: &str, port: u32) -> FlowRecord {
     }
 }
 
+/// Stands in for the agent of [`NODE`]. Like an agent, it opens its stream again when that breaks.
+async fn answer_flow_queries(client: Client, records: Vec<FlowRecord>) {
+    loop {
+        let request = WatchFlowQueriesRequest { node: NODE.into() };
+        let mut queries = client.watch_flow_queries(request).await.expect("a stream");
+        while let Ok(Some(query)) = queries.message().await {
+            let answer = FlowAnswer {
+                node: NODE.into(),
+                id: query.id,
+                now_wall_ms: now_ms(),
+                records: records.clone(),
+                knows_open: true,
+                ..FlowAnswer::default()
+            };
+            client.answer_flow_query(answer).await.expect("taken");
+        }
+    }
+}
+
 /// Six pods on a node with a long name, whose calls are always a moment old. The other two nodes give no flows.
 pub fn world_with_flows() -> (World, FactsSession) {
     let world = World::new("10.0.3.0/24");
@@ -80,22 +99,9 @@ pub fn world_with_flows() -> (World, FactsSession) {
             ..record(&report, &db, 5432)
         },
     ];
-    let client = world.client.clone();
-    world.runtime.spawn(async move {
-        let request = WatchFlowQueriesRequest { node: NODE.into() };
-        let mut queries = client.watch_flow_queries(request).await.expect("a stream");
-        while let Ok(Some(query)) = queries.message().await {
-            let answer = FlowAnswer {
-                node: NODE.into(),
-                id: query.id,
-                now_wall_ms: now_ms(),
-                records: records.clone(),
-                knows_open: true,
-                ..FlowAnswer::default()
-            };
-            client.answer_flow_query(answer).await.expect("taken");
-        }
-    });
+    world
+        .runtime
+        .spawn(answer_flow_queries(world.client.clone(), records));
     wait_for("the node answers", || {
         world.ctl("flows").contains("shop/web-0")
     });

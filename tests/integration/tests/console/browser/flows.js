@@ -21,6 +21,7 @@ async function drawing() {
   await press("link", "Flows");
   await press("link", "shop");
   await see("worker-1, worker-2 gave no flows");
+  await page.locator("svg .arrow.denied").waitFor({ state: "attached" });
   assert.equal(await page.locator("svg .box.own").count(), 3);
   assert.equal(await page.locator("svg .arrow.allowed").count(), 4);
   assert.match(await page.locator("svg .arrow.denied title").textContent(), /report → .*db: 7 denied, port 5432/);

@@ -48,11 +48,9 @@ export async function largeDrawings({ page, see, press, type }, url, folder) {
   await see("Rows 1 to 5 of 5.");
   assert.equal((await arrows()).length, 5);
 
-  // The negative control: boxes that reach into the gutters cover arrows.
-  await page
-    .locator(".own .frame")
-    .first()
-    .evaluate((frame) => frame.setAttribute("width", 900));
-  assert.notDeepEqual(await page.evaluate(collisions), []);
+  // The negative control: boxes that reach into the gutters cover arrows. It runs as one script, so that no refresh of the
+  // page can restore the width before it is measured.
+  const widen = 'document.querySelector(".own .frame").setAttribute("width", 900)';
+  assert.notDeepEqual(await page.evaluate(`${widen}; (${collisions})()`), []);
   await page.unrouteAll();
 }

@@ -116,6 +116,8 @@ async function bookkeeping() {
   await type("Namespace", "shop");
   await type("Words", "cache-0");
   await press("button", "Filter");
+  // The unfiltered page shows "create-claim" too, but only the filtered page has this attribute.
+  await page.locator('input[name=words][value="cache-0"]').waitFor();
   await see("create-claim");
   assert.doesNotMatch(await page.locator(".timeline").innerText(), /tombstone|batch/);
   await press("button", "Show bookkeeping");

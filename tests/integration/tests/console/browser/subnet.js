@@ -130,7 +130,11 @@ function scatterIpv6Addresses() {
   globalThis.fetch = async (path, options) => {
     const isIpv6Map = path.endsWith("GetAddressMap") && JSON.parse(options.body).cidr.includes(":");
     if (!isIpv6Map) return fetchFromServer(path, options);
-    map ??= await (await fetchFromServer(path, options)).json();
+    if (!map) {
+      const response = await fetchFromServer(path, options);
+      if (!response.ok) return response;
+      map = await response.json();
+    }
     return { ok: true, json: async () => ({ ...map, blocks: Array(256).fill("fd00:8::/112") }) };
   };
 }
