@@ -102,10 +102,10 @@ async fn a_stuck_write_does_not_prevent_the_exit() {
     let variables = [("LD_PRELOAD", &library), ("STUCK_DISK_FILE", &switch)];
     let variables = variables.map(|(name, path)| (name, path.to_str().expect("UTF-8")));
     let berthd = Berthd::dev_with(data.path(), &[], &variables);
+    fs::write(switch, "").expect("written");
+    // The server saves its refusals, at the latest when it shuts down.
     let refused = berthd.allocator().await.allocate(add("web")).await;
     refused.expect_err("there is no vSwitch");
-    // The server saves its refusals at shutdown.
-    fs::write(switch, "").expect("written");
     let (is_success, log) = berthd.stop();
     assert!(!is_success && log.contains("check its data disk"), "{log}");
 }

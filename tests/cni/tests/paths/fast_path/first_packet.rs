@@ -22,9 +22,13 @@ pub fn set_rule(node: &Node, rule: &str) {
     ));
 }
 
+/// Compares both ends, because a closed flow from the same port to another pod may still be listed.
 fn is_fast(node: &Node, client: &TcpStream) -> bool {
     let own = client.local_addr().expect("bound");
-    node.inspect().contains(&format!("TCP {own} "))
+    let peer = client.peer_addr().expect("connected");
+    node.inspect()
+        .lines()
+        .any(|line| line.contains(&format!("TCP {own} ")) && line.contains(&format!("-> {peer} ")))
 }
 
 /// Promise: a rule for new connections holds on the caller's node, on the server's, and between pods of one node. A flow that a rule

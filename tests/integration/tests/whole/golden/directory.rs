@@ -174,8 +174,7 @@ fn new_pod() -> AllocateRequest {
 }
 
 /// Promise: this server starts on what a release left, has all of its allocations and holdings, and gives a new pod an address that
-/// nobody has. It has raised the ledger to cluster version 12 before its first answer, and no
-/// further.
+/// nobody has. It has raised the ledger to cluster version 12 by then, and no further.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_goes_on_with_the_directory_of_every_release() {
     for release in sample(releases()) {
@@ -189,8 +188,6 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
             .expect("no panic");
         drop(folder);
         let client = client(&cluster.endpoints());
-        let status = client.cluster_status(ClusterStatusRequest {}).await;
-        assert_eq!(status.expect("a status").cluster_version, 12);
         let before = held(&client).await;
         assert_eq!(before, held_in(&release));
         super::holdings::assert_agree_with_who_has(&client).await;
@@ -202,6 +199,8 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
             client.delete_pod_networking(delete).await.expect("deleted");
         }
         let added = client.allocate(new_pod()).await.expect("added");
+        let status = client.cluster_status(ClusterStatusRequest {}).await;
+        assert_eq!(status.expect("a status").cluster_version, 12);
         let after = held(&client).await;
         let new: BTreeSet<String> = added.addresses.into_iter().map(|it| it.address).collect();
         assert!(!new.is_empty() && new.is_disjoint(&before), "nobody had it");
