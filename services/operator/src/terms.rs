@@ -58,7 +58,7 @@ terms! {
     Comparison { In, NotIn, Exists, DoesNotExist, Gt, Lt }
     /// A taint's effect on pods that do not tolerate it.
     TaintEffect { PreferNoSchedule }
-    /// The API server's reaction to a webhook that does not answer.
+    /// A webhook's setting that says whether a request goes ahead if the call to the webhook fails.
     FailurePolicy { Ignore }
     /// A cause that the API server gives for refusing a request.
     RefusalCause { NamespaceTerminating }

@@ -12,7 +12,8 @@ use crate::programs::{berthctl, client, world};
 /// More than a page has (500), and the second page is not the last either.
 const ALLOCATIONS: usize = 1_101;
 const VSWITCHES: usize = 520;
-/// The calls at once. With many more, a busy server would not answer the last within its 10 s.
+/// The number of calls that the test sends at the same time. With many more, the last call would
+/// exceed the server's 10-second deadline on a busy machine.
 const IN_FLIGHT: usize = 16;
 
 fn sandbox(number: usize) -> AllocateRequest {

@@ -22,7 +22,8 @@ pub fn set_rule(node: &Node, rule: &str) {
     ));
 }
 
-/// Compares both ends, because a closed flow from the same port to another pod may still be listed.
+/// Returns true if the node lists the connection on its fast path. Both ends must match, because
+/// the node may still list a closed connection from the same port to another pod.
 fn is_fast(node: &Node, client: &TcpStream) -> bool {
     let own = client.local_addr().expect("bound");
     let peer = client.peer_addr().expect("connected");

@@ -173,8 +173,9 @@ fn new_pod() -> AllocateRequest {
     }
 }
 
-/// Promise: this server starts on what a release left, has all of its allocations and holdings, and gives a new pod an address that
-/// nobody has. It has raised the ledger to cluster version 12 by then, and no further.
+/// Promise: this server starts on any release's data directory, keeps all allocations and holdings,
+/// and gives a new pod a free address. Before it answers that pod, the server raises the ledger to
+/// cluster version 12, and no further.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_goes_on_with_the_directory_of_every_release() {
     for release in sample(releases()) {

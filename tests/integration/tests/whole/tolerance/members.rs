@@ -73,8 +73,8 @@ fn allocate(number: u32) -> AllocateRequest {
     }
 }
 
-/// Promise: a member takes part in everything, even if it sends and reads only the fields
-/// that the previous release knows.
+/// Promise: a server works as a full member of the cluster, even if it sends and reads only the
+/// fields that the previous release knows.
 #[test]
 fn beside_older_ones() {
     a_life(Shape::of_the_previous_release());

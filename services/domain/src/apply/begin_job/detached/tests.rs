@@ -33,8 +33,8 @@ fn detached(cloud: &mut Cloudy) -> EniNumber {
     eni
 }
 
-/// Promise: a detached ENI takes nine claims beside its primary address. No claim can have
-/// that primary address.
+/// Promise: a detached ENI can hold the addresses of nine claims, in addition to its primary
+/// address. The primary address is never given to a claim.
 #[test]
 fn a_detached_eni_takes_what_the_cloud_allows() {
     let mut cloud = Cloudy::new();

@@ -206,10 +206,11 @@ fn delete_reporter() -> berth_domain::command::Proposal {
     proposal(Command::DeleteReporter(key("any").cluster))
 }
 
-/// Promise: a leader raises an old ledger to cluster version 12 before it serves, and no further.
-/// The ledger is old because its first event sets version 7. Control: a ledger at 12 is left alone.
+/// Promise: a leader raises an old ledger to cluster version 12 before it makes any other change,
+/// and no further. The ledger is old because its first event sets version 7. Control: a ledger at
+/// 12 is left alone.
 #[test]
-fn an_old_ledger_is_raised_before_anything_is_served() {
+fn an_old_ledger_is_raised_before_any_other_change() {
     run(async {
         for (stored, raises) in [(V7, 1), (V12, 0)] {
             let cluster = Cluster::begin_at(1, stored).await;
